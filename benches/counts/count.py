@@ -43,10 +43,7 @@ NAMED_CALLS = """sendmsg sendmmsg sendto recvmsg recvmmsg recvfrom read write wr
 # The functions whose calls are counted. The first pattern that matches any function applies: the entry points of mimalloc,
 # which link-time optimisation does not inline, or else Rust's own. Tokio polls each task through a function pointer.
 FUNCTIONS = {
-    "allocations": [
-        r"^mi_(w[mz]alloc_small|(m|z|re|rez)alloc(_aligned)?)$",
-        r"___rust_(alloc|alloc_zeroed|realloc)$",
-    ],
+    "allocations": [r"^mi_(w[mz]alloc_small|(m|z|re|rez)alloc(_aligned)?)$", r"___rust_(alloc|alloc_zeroed|realloc)$"],
     "polls": [r"5tokio7runtime4task3raw4poll(17h\w+E)?(\.llvm\.\d+)?$"],
 }
 # Set in the process that runs within the namespaces.
@@ -64,17 +61,13 @@ Meter = Callable[[], Counts]
 
 def kernel_meter(client: int, events: list[tuple[str, str]], stack: ExitStack) -> Meter:
     """Counts datagrams, sleeps and trace points of a benchmark and its nodes."""
-    processes = {client: "client"} | {
-        pid: f"node {n}" for n, pid in enumerate(counters.children(client), 1)
-    }
+    processes = {client: "client"} | {pid: f"node {n}" for n, pid in enumerate(counters.children(client), 1)}
     opened = []
     for pid, process in processes.items():
         for thread, name, _ in counters.threads(pid):
             try:
                 for column, event in events:
-                    counter = stack.enter_context(
-                        closing(counters.trace_point(event, thread))
-                    )
+                    counter = stack.enter_context(closing(counters.trace_point(event, thread)))
                     opened.append((f"{process} {name}", column, counter))
             except ProcessLookupError:
                 continue
@@ -86,12 +79,7 @@ def kernel_meter(client: int, events: list[tuple[str, str]], stack: ExitStack) -
         for row, column, counter in opened:
             counts[row, column] += counter.read()
         for pid, process in processes.items():
-            sleeps.update(
-                {
-                    thread: (f"{process} {name}", slept)
-                    for thread, name, slept in counters.threads(pid)
-                }
-            )
+            sleeps.update({thread: (f"{process} {name}", slept) for thread, name, slept in counters.threads(pid)})
         for row, slept in sleeps.values():
             counts[row, "sleeps"] += slept
         return counts
@@ -99,9 +87,7 @@ def kernel_meter(client: int, events: list[tuple[str, str]], stack: ExitStack) -
     return read
 
 
-def function_meter(
-    program: Path, offsets: dict[str, set[int]], stack: ExitStack
-) -> Meter:
+def function_meter(program: Path, offsets: dict[str, set[int]], stack: ExitStack) -> Meter:
     """Counts the calls of functions in all processes of the program."""
     opened = [
         (column, stack.enter_context(closing(counter)))
@@ -123,28 +109,17 @@ def function_offsets(program: Path) -> dict[str, set[int]]:
     functions, offsets = counters.functions(program), {}
     for column, patterns in FUNCTIONS.items():
         for pattern in map(re.compile, patterns):
-            if found := {
-                offset
-                for name in filter(pattern.search, functions)
-                for offset in functions[name]
-            }:
+            if found := {offset for name in filter(pattern.search, functions) for offset in functions[name]}:
                 offsets[column] = found
                 break
         else:
-            print(
-                f"{column} are not counted: the program has no symbol for them; use a release build",
-                file=sys.stderr,
-            )
+            print(f"{column} are not counted: the program has no symbol for them; use a release build", file=sys.stderr)
     return offsets
 
 
-def run(
-    command: list[str], seconds: int, meter_for: Callable[[int], Meter]
-) -> tuple[float, Counts]:
+def run(command: list[str], seconds: int, meter_for: Callable[[int], Meter]) -> tuple[float, Counts]:
     """Runs a benchmark, which notes `…: N s` before its warm-up. Gives its rate, and the counts per operation."""
-    with subprocess.Popen(
-        command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
-    ) as bench:
+    with subprocess.Popen(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as bench:
         notes: list[str] = []
         while not (notes and re.search(r": \d+ s$", notes[-1])):
             notes.append(bench.stderr.readline())
@@ -161,14 +136,9 @@ def run(
     if bench.returncode:
         sys.exit("the benchmark has failed:\n" + messages)
     if is_late or ended - began < seconds / 2:
-        sys.exit(
-            "the machine is too busy to count: stop other programs, or raise --seconds"
-        )
+        sys.exit("the machine is too busy to count: stop other programs, or raise --seconds")
     rate = json.loads(output.splitlines()[-1])["rate_per_s"]
-    return rate, defaultdict(
-        float,
-        {key: (after[key] - before[key]) / (rate * (ended - began)) for key in after},
-    )
+    return rate, defaultdict(float, {key: (after[key] - before[key]) / (rate * (ended - began)) for key in after})
 
 
 def totals(counts: Counts) -> dict[str, float]:
@@ -189,9 +159,7 @@ def by_thread(counts: Counts) -> dict[str, dict[str, float]]:
         if row != ALL:
             rows[row][column] = value
     for cells in rows.values():
-        cells["other"] = cells.get("calls", 0) - sum(
-            cells.get(call, 0) for call in NAMED_CALLS + FLUSHES
-        )
+        cells["other"] = cells.get("calls", 0) - sum(cells.get(call, 0) for call in NAMED_CALLS + FLUSHES)
     shown = {
         row: {
             column: round(value, 2)
@@ -205,9 +173,7 @@ def by_thread(counts: Counts) -> dict[str, dict[str, float]]:
 
 def violations(sums: dict[str, float], budgets: dict[str, float]) -> list[str]:
     return [
-        f"{column}: {sums[column]} is over the budget of {budget}"
-        if column in sums
-        else f"{column}: not counted"
+        f"{column}: {sums[column]} is over the budget of {budget}" if column in sums else f"{column}: not counted"
         for column, budget in budgets.items()
         if column not in sums or sums[column] > budget
     ]
@@ -220,55 +186,29 @@ def listed(cells: dict[str, float]) -> str:
 def isolate() -> None:
     """Continues in new namespaces, where only the benchmark sends datagrams and where tracefs can be mounted."""
     if os.geteuid() != 0:
-        sys.exit(
-            "counting needs root, for the kernel's trace points and for namespaces"
-        )
+        sys.exit("counting needs root, for the kernel's trace points and for namespaces")
     if ISOLATED not in os.environ:
-        os.execvpe(
-            "unshare",
-            ["unshare", "--net", "--mount", sys.executable, *sys.argv],
-            os.environ | {ISOLATED: "1"},
-        )
+        os.execvpe("unshare", ["unshare", "--net", "--mount", sys.executable, *sys.argv], os.environ | {ISOLATED: "1"})
     subprocess.run(["ip", "link", "set", "lo", "mtu", "1500", "up"], check=True)
     if not counters.has_trace_point("raw_syscalls"):
-        subprocess.run(
-            ["mount", "-t", "tracefs", "tracefs", counters.TRACING], check=True
-        )
+        subprocess.run(["mount", "-t", "tracefs", "tracefs", counters.TRACING], check=True)
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path, help="the quorate program")
-    parser.add_argument(
-        "scenarios", nargs="*", metavar="|".join(SCENARIOS), help="by default all"
-    )
-    parser.add_argument(
-        "--seconds", type=int, default=3, help="the duration of each run (default: 3)"
-    )
-    parser.add_argument(
-        "--check",
-        action="store_true",
-        help="exit with code 1 if a count exceeds budgets.toml",
-    )
-    parser.add_argument(
-        "--detail", action="store_true", help="list the system calls by thread and name"
-    )
-    parser.add_argument(
-        "--json", action="store_true", help="print a line of JSON for each scenario"
-    )
+    parser.add_argument("scenarios", nargs="*", metavar="|".join(SCENARIOS), help="by default all")
+    parser.add_argument("--seconds", type=int, default=3, help="the duration of each run (default: 3)")
+    parser.add_argument("--check", action="store_true", help="exit with code 1 if a count exceeds budgets.toml")
+    parser.add_argument("--detail", action="store_true", help="list the system calls by thread and name")
+    parser.add_argument("--json", action="store_true", help="print a line of JSON for each scenario")
     arguments = parser.parse_intermixed_args()
     if unknown := set(arguments.scenarios) - set(SCENARIOS):
-        parser.error(
-            f"there is no scenario {unknown.pop()}; the scenarios are {', '.join(SCENARIOS)}"
-        )
+        parser.error(f"there is no scenario {unknown.pop()}; the scenarios are {', '.join(SCENARIOS)}")
     if not (arguments.program.is_file() and os.access(arguments.program, os.X_OK)):
-        parser.error(
-            f"{arguments.program} is not a program; build one with `cargo build --release`"
-        )
+        parser.error(f"{arguments.program} is not a program; build one with `cargo build --release`")
     if arguments.seconds < 1:
         parser.error("--seconds must be at least 1")
     return arguments
@@ -279,13 +219,8 @@ def main() -> int:
     isolate()
     budgets = tomllib.loads(Path(__file__).with_name("budgets.toml").read_text())
     calls = FLUSHES + (NAMED_CALLS if arguments.detail else [])
-    events = [
-        ("calls", "raw_syscalls/sys_enter"),
-        *((call, f"syscalls/sys_enter_{call}") for call in calls),
-    ]
-    events = [
-        (column, event) for column, event in events if counters.has_trace_point(event)
-    ]
+    events = [("calls", "raw_syscalls/sys_enter"), *((call, f"syscalls/sys_enter_{call}") for call in calls)]
+    events = [(column, event) for column, event in events if counters.has_trace_point(event)]
     is_over = False
     with tempfile.TemporaryDirectory() as folder, ExitStack() as whole_run:
         # A probe affects every process of its file, so it gets a copy that no other process runs.
@@ -294,47 +229,23 @@ def main() -> int:
         # The first counter of a trace point takes long to open, and the last one to close.
         for _, event in events:
             whole_run.enter_context(closing(counters.trace_point(event, 0)))
-        can_poll = "--poll" in subprocess.check_output(
-            [program, "bench", "requests", "--help"], text=True
-        )
+        can_poll = "--poll" in subprocess.check_output([program, "bench", "requests", "--help"], text=True)
         for name in arguments.scenarios or SCENARIOS:
-            command = [
-                str(program),
-                "bench",
-                *SCENARIOS[name],
-                "--json",
-                "--seconds",
-                str(arguments.seconds),
-            ]
+            command = [str(program), "bench", *SCENARIOS[name], "--json", "--seconds", str(arguments.seconds)]
             command += ["--poll", "0"] if can_poll else []
             with ExitStack() as stack:
-                rate, counts = run(
-                    command,
-                    arguments.seconds,
-                    lambda pid: kernel_meter(pid, events, stack),
-                )
+                rate, counts = run(command, arguments.seconds, lambda pid: kernel_meter(pid, events, stack))
             # Probes slow the program down, which changes how often it sleeps, so they have a separate run.
             with ExitStack() as stack:
                 meter = function_meter(program, offsets, stack)
                 counts |= run(command, arguments.seconds, lambda _: meter)[1]
-            sums, threads = (
-                totals(counts),
-                by_thread(counts) if arguments.detail else {},
-            )
+            sums, threads = totals(counts), by_thread(counts) if arguments.detail else {}
             if arguments.json:
                 detail = {"threads": threads} if arguments.detail else {}
-                print(
-                    json.dumps(
-                        {"scenario": name, "rate_per_s": round(rate), **sums, **detail}
-                    ),
-                    flush=True,
-                )
+                print(json.dumps({"scenario": name, "rate_per_s": round(rate), **sums, **detail}), flush=True)
             else:
                 lines = [f"{name} ({rate:,.0f}/s): {listed(sums)}"]
-                lines += [
-                    f"  {thread:23} {listed(cells)}"
-                    for thread, cells in threads.items()
-                ]
+                lines += [f"  {thread:23} {listed(cells)}" for thread, cells in threads.items()]
                 print("\n".join(lines), flush=True)
             for violation in violations(sums, budgets[name]) if arguments.check else []:
                 is_over = True
