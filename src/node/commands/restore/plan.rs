@@ -32,6 +32,11 @@ impl Plan {
     ) -> anyhow::Result<Self> {
         if Source::of(path) != Source::Store {
             let state = source::read(path, arguments, point)?;
+            if !old_credentials {
+                output::note(
+                    "revocations and password changes after the backup are not in the file, so repeat them",
+                );
+            }
             return Ok(Self {
                 original: state.describe(),
                 state,
