@@ -55,6 +55,11 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             output::note(format!("{} has more metrics: use --node or --filter", node.node));
         }
     }
+    if !json && nodes.iter().all(|node| node.missing.is_none() && parse(&node.text).is_empty()) {
+        output::note(
+            "no metric matches; a filter must match the full name, as in 'quorate_backup_.*'",
+        );
+    }
     let is_complete = nodes.iter().all(|node| node.missing.is_none());
     Ok(if is_complete { ExitCode::DONE } else { ExitCode::FAILED })
 }
