@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::GatewayContext;
-use super::memory_claim::Growth;
+use super::memory_claim::{Growth, Shortage};
 use super::shedding::{self, Borrowers, PROTECTED_BYTES};
 use crate::session::refusal::OpenRefused;
 use quorate_domain::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
@@ -62,6 +62,8 @@ struct Counts {
     admitted: u64,
     /// The memory of the largest end user. It can be too high until the next review of a full pool.
     largest_bytes: u64,
+    /// Whether a subscription waits for the largest end user to give way.
+    is_awaited: bool,
     borrowers: Borrowers<(ConnectionKind, BufferAccount)>,
     by_principal: HashMap<Arc<str>, (Count, Arc<AtomicUsize>)>,
 }
@@ -232,7 +234,7 @@ impl Admission {
         after: u64,
         growth: Growth,
         state_bytes: u64,
-    ) -> Result<(), Exceeded> {
+    ) -> Result<(), Shortage> {
         let mut counts = self.lock();
         let own = counts.by_principal.get(&holder.principal).map_or(0, |it| it.0.bytes);
         let [total, own] = [counts.all.bytes, own].map(|it| it - before + after);
@@ -241,11 +243,14 @@ impl Admission {
                 self.check_memory(holder.class, Demand { total, own }, state_bytes)
         {
             // The next review takes this part of the reserve back from the largest holder.
-            let may_borrow = growth == Growth::Imposed
+            let missing = total.saturating_sub(memory_pool(capacity).end_user_capacity());
+            let is_temporary = growth == Growth::Imposed
+                && holder.class == ClientClass::EndUser
                 && own <= counts.largest_bytes / LARGER_FACTOR
-                && total <= memory_pool(capacity).end_user_capacity();
-            if !may_borrow {
-                return Err(Limit::HttpBytes.at(capacity));
+                && missing <= counts.largest_bytes / 2;
+            if missing > 0 || !is_temporary {
+                counts.is_awaited |= is_temporary;
+                return Err(Shortage { exceeded: Limit::HttpBytes.at(capacity), is_temporary });
             }
         }
         counts.all.bytes = total;
@@ -271,9 +276,13 @@ impl Admission {
             return 0;
         }
         let mut counts = self.lock();
+        let open = capacity.saturating_add(TOLERATED_BYTES);
+        let tolerated = match std::mem::take(&mut counts.is_awaited) {
+            true => FairShare::new(open.saturating_sub(counts.all.trusted_bytes), 0),
+            false => memory_pool(open),
+        };
         let bytes_of =
             |principal: &str| counts.by_principal.get(principal).map_or(0, |it| it.0.bytes);
-        let tolerated = memory_pool(capacity.saturating_add(TOLERATED_BYTES));
         let kept_bytes = if is_replica { 0 } else { PROTECTED_BYTES };
         let review = shedding::review(&counts.borrowers, tolerated, kept_bytes, bytes_of);
         counts.largest_bytes = review.largest_bytes;

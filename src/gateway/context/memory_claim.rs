@@ -1,6 +1,7 @@
 //! Memory that a connection takes beyond its estimate. It counts towards the memory for connections.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::GatewayContext;
 use crate::permits::counted;
@@ -9,6 +10,17 @@ use quorate_runtime::memory::Holder;
 
 /// Claims are rounded down to this size, so a small one is free and few changes take a lock.
 const STEP_BYTES: usize = 8 * 1024;
+/// A subscription waits through several reviews of the connections, because others compete for the freed memory.
+const ATTEMPTS: u32 = 40;
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Why a claim cannot grow.
+#[derive(Debug)]
+pub(super) struct Shortage {
+    pub(super) exceeded: Exceeded,
+    /// Whether a larger holder is about to give way.
+    pub(super) is_temporary: bool,
+}
 
 /// Who makes a claim grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,20 +37,13 @@ pub struct MemoryClaim {
     context: Arc<GatewayContext>,
     holder: Holder,
     bytes: u64,
-    growth: Growth,
 }
 
 impl MemoryClaim {
     /// An empty claim.
     #[must_use]
     pub fn new(context: &Arc<GatewayContext>, holder: Holder) -> Self {
-        Self { context: Arc::clone(context), holder, bytes: 0, growth: Growth::Requested }
-    }
-
-    /// An empty claim for the topics of a subscription. A much larger end user gives way when it grows.
-    #[must_use]
-    pub fn of_subscription(context: &Arc<GatewayContext>, holder: Holder) -> Self {
-        Self { context: Arc::clone(context), holder, bytes: 0, growth: Growth::Imposed }
+        Self { context: Arc::clone(context), holder, bytes: 0 }
     }
 
     /// Sets the size of the claim.
@@ -46,13 +51,34 @@ impl MemoryClaim {
     /// # Errors
     /// [`Exceeded`] if it cannot grow that far. It keeps its size then.
     pub fn resize(&mut self, bytes: usize) -> Result<(), Exceeded> {
+        self.set(bytes, Growth::Requested).map_err(|it| counted(it.exceeded))
+    }
+
+    /// Sets the size of a claim for the topics of a subscription. If a much larger end user has to give way first, this calls
+    /// `on_wait`, so that the caller can release what other clients need.
+    ///
+    /// # Errors
+    /// As for [`Self::resize`].
+    pub async fn cover_topics(
+        &mut self,
+        bytes: usize,
+        mut on_wait: impl FnMut(),
+    ) -> Result<(), Exceeded> {
+        for _ in 0..ATTEMPTS {
+            match self.set(bytes, Growth::Imposed) {
+                Err(Shortage { is_temporary: true, .. }) => on_wait(),
+                result => return result.map_err(|it| counted(it.exceeded)),
+            }
+            tokio::time::sleep(ATTEMPT_INTERVAL).await;
+        }
+        self.resize(bytes)
+    }
+
+    fn set(&mut self, bytes: usize, growth: Growth) -> Result<(), Shortage> {
         let bytes = (bytes / STEP_BYTES * STEP_BYTES) as u64;
         if bytes != self.bytes {
             let state_bytes = self.context.reader_budget().state_bytes();
-            self.context
-                .admission
-                .resize(&self.holder, self.bytes, bytes, self.growth, state_bytes)
-                .map_err(counted)?;
+            self.context.admission.resize(&self.holder, self.bytes, bytes, growth, state_bytes)?;
             self.bytes = bytes;
         }
         Ok(())

@@ -307,7 +307,7 @@ impl EventStream {
                     let (context, parts) = (Arc::clone(&self.context.gateway), self.parts.clone());
                     let session = self.session.id();
                     let writer = EventWriter {
-                        claim: MemoryClaim::of_subscription(
+                        claim: MemoryClaim::new(
                             &self.context.gateway,
                             self.session.buffers().holder(),
                         ),

@@ -95,7 +95,7 @@ impl EventWriter {
     }
 
     async fn write_events(&mut self, chunks: Vec<Bytes>) -> Result<(), Stopped> {
-        let out = self.text_of(chunks).await?;
+        let out = self.text_of(chunks, || ()).await?;
         self.send(out).await
     }
 
@@ -104,7 +104,7 @@ impl EventWriter {
         let context = Arc::clone(&self.context);
         let mut pages = InitialPages::new(&context, order, RECORDS, &self.buffers);
         while let Some(chunks) = pages.next().await.map_err(|_| Stopped::Gone)? {
-            let out = self.text_of(chunks).await?;
+            let out = self.text_of(chunks, || pages.permit.release()).await?;
             // Others write while the client reads.
             pages.permit.release();
             pages.permit.await_client(self.send(out)).await.ok_or(Stopped::Gone)??;
@@ -112,8 +112,12 @@ impl EventWriter {
         Ok(())
     }
 
-    /// The events of whole records. Only the removal of an unknown topic waits, for the journal.
-    async fn text_of(&mut self, chunks: Vec<Bytes>) -> Result<Vec<Bytes>, Stopped> {
+    /// The events of whole records. The removal of an unknown topic waits for the journal, and new topics can wait for memory.
+    async fn text_of(
+        &mut self,
+        chunks: Vec<Bytes>,
+        mut on_wait: impl FnMut(),
+    ) -> Result<Vec<Bytes>, Stopped> {
         let mut texts = Vec::new();
         for chunk in chunks {
             let mut out = BytesMut::new();
@@ -126,10 +130,13 @@ impl EventWriter {
                 }
                 self.text.put(&mut out, record)?;
             }
-            self.claim.resize(self.text.bytes()).map_err(Stopped::NoMemory)?;
             if !out.is_empty() {
                 texts.push(self.buffers.share(out.freeze()));
             }
+            self.claim
+                .cover_topics(self.text.bytes(), &mut on_wait)
+                .await
+                .map_err(Stopped::NoMemory)?;
         }
         Ok(texts)
     }

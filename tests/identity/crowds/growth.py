@@ -1,7 +1,6 @@
 """The connections of end users have borrowed the memory of an empty state, and then the state grows."""
 
 import asyncio
-import base64
 import os
 import shutil
 from collections.abc import Iterable
@@ -16,6 +15,7 @@ from crowds.shares import others_work
 SETTINGS = {"limits_memory_bytes": "346MiB"}
 LOGINS = 32
 STATE_MIB = 30
+STREAMED_TOPICS = 1200
 KEPT_MIB = 69
 CONNECTION_BYTES = 24 * 1024
 PINGREQ, PINGRESP = b"\xc0\x00", b"\xd0\x00"
@@ -64,16 +64,17 @@ async def fill_connections(cluster: Cluster, names: Iterable[str], node: int = 0
 
 
 async def growing_streams(cluster: Cluster) -> None:
-    """The event streams of ordinary users gain more topics than the reserve can hold, beside a user with all the memory."""
+    """Ordinary event streams gain more topics at once than the reserve holds, beside a user with all the memory."""
     streams = [Http(cluster, name) for name in cluster.users(25)]
     for stream in streams:
         await stream.subscribe("chat")
     held = await fill_connections(cluster, repeat("greedy"))
-    for number in range(700):
-        await held[0].publish(f"chat/{number:0800}", b"hello")
+    for number in range(STREAMED_TOPICS):
+        cluster.put(f"drafts/{number:0800}", b"hello", 0)
+    cluster.quorate("views", "put", "burst", "map ?drafts// to chat/<path(1)>")
+    for _ in range(STREAMED_TOPICS):
         for stream in streams:
-            assert await stream.receive() == base64.b64encode(b"hello")
-        await asyncio.sleep(0.005)
+            assert await stream.receive() == b"hello"
     await asyncio.sleep(2)
     await others_work(cluster, "ann")
     for client in held + streams:

@@ -106,7 +106,8 @@ async def streamed_topics(cluster: Cluster) -> None:
     held: list[Http] = []
 
     async def take_all(name: str) -> None:
-        while len(held) < WIDE_STREAMS_MAX:
+        # The node closes streams of the largest user for smaller users, and counts them under this limit.
+        while len(held) - cluster.refusals("connection_memory") < WIDE_STREAMS_MAX:
             client = Http(cluster, name)
             try:
                 await client.subscribe("wide")
@@ -123,6 +124,7 @@ async def streamed_topics(cluster: Cluster) -> None:
         for name in crowd:
             await take_all(name)
         assert len(held) >= WIDE_STREAMS_MAX / 2 and cluster.refusals("http_bytes") > before, len(held)
+        cluster.until(lambda: cluster.metric("sessions_hosted") < WIDE_STREAMS_MAX)
         await others_work(cluster, newcomer)
         for name in (f"{newcomer}2", "backend", "admin"):
             reader = Http(cluster, name)
