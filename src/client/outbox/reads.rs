@@ -24,7 +24,8 @@ const ROWS_MAX: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     pub(super) next: u64,
-    pub(super) open: BTreeMap<u64, OpenRead>,
+    /// The reads are boxed, because each answer shifts the later entries of the map.
+    pub(super) open: BTreeMap<u64, Box<OpenRead>>,
     /// Frames of reads and other unnumbered messages to send.
     pub(super) fresh: BytesMut,
     /// Reads below this correlation have been sent.
@@ -55,7 +56,7 @@ impl Outbox {
         ClientMessage::put_read(&mut self.reads.fresh, correlation, &read);
         let open =
             OpenRead { read, waiter, reply: None, rows: Vec::new(), rows_end: None, sent_at: now };
-        self.reads.open.insert(correlation, open);
+        self.reads.open.insert(correlation, Box::new(open));
         Ok(correlation)
     }
 

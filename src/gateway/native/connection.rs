@@ -147,11 +147,12 @@ impl NativeConnection {
     ) -> Result<(), End> {
         let (mut next, mut reads) = (first, 0);
         for turn in 1.. {
+            let now = self.context.clock.now();
             match next {
                 Ok(Some(frame)) => {
                     let event = self.event(frame)?;
                     reads += usize::from(matches!(event, SessionEvent::Read { .. }));
-                    self.handle(event)?;
+                    self.session.handle(event, now, &mut self.responses)?;
                 }
                 Ok(None) => return Err(End::Lost),
                 Err(ReceiveError::Frame(error)) => {
@@ -159,7 +160,7 @@ impl NativeConnection {
                 }
                 Err(_) => return Err(End::Lost),
             }
-            let held = || self.session.held_until(self.context.clock.now()).is_some();
+            let held = || self.session.held_until(now).is_some();
             if turn == FRAMES_PER_TURN || reads == READS_PER_TURN || held() {
                 break;
             }

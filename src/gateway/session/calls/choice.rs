@@ -82,7 +82,8 @@ pub(super) fn choose(
         let chosen =
             context.calls.router.choose(asked.sender, path, asked.spread, is_first, candidates);
         let Some(session) = chosen else { return Choice::AllTried };
-        return match properties(context, view, asked, path, session) {
+        let keys = handlers.get(&session).map_or(&[][..], |registered| &registered.properties);
+        return match properties(context, view, asked, keys, session) {
             Some(properties) => Choice::Handler { session, path: Arc::clone(path), properties },
             None => Choice::TooManyProperties,
         };
@@ -107,11 +108,9 @@ fn properties(
     context: &GatewayContext,
     view: &Machine,
     asked: &PathCall<'_>,
-    path: &str,
+    keys: &[String],
     handler: SessionId,
 ) -> Option<BTreeMap<String, String>> {
-    let registered = view.sessions().handlers().get(asked.kind, path, handler);
-    let keys = registered.map_or(&[][..], |registered| &registered.properties);
     if keys.is_empty() {
         return Some(BTreeMap::new());
     }

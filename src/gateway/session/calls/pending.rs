@@ -117,7 +117,10 @@ impl<Q, A> PendingCalls<Q, A> {
     pub(crate) fn next(&self, session: SessionId, name: &str) -> Option<(u64, Q)> {
         let mut mailboxes = self.lock();
         let waiting = mailboxes.get_mut(&(session, name.to_owned()))?;
-        waiting.iter_mut().find_map(|pending| Some((pending.id, pending.question.take()?)))
+        // Questions are taken in their order.
+        let taken = waiting.partition_point(|pending| pending.question.is_none());
+        let pending = waiting.get_mut(taken)?;
+        Some((pending.id, pending.question.take()?))
     }
 
     /// Completes when a question comes after this call.
