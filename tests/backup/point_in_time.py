@@ -244,7 +244,7 @@ class Check(Tally):
         _, piped, _ = self.restore(stdin=content)
         # Only the store knows the name of a history and the later changes of credentials.
         expected = self.restore("--at", str(piped["entry"]))[1]
-        del expected["name"], expected["withdrawals"]
+        del expected["name"], expected["withdrawals"], expected["may_lack_withdrawals"]
         self.equal("a snapshot on standard input", expected, piped)
         self.refused(1, "unexpected end of file", stdin=content[:-1])
         self.refused(1, "ends before its footer", stdin=gzip.decompress(content)[:-1])

@@ -45,23 +45,29 @@ impl Reader<'_> {
             })
             .map(|it| it.id)
             .collect();
+        // The beginnings of the histories with damage. Their successors still show the withdrawals that the damage hides.
+        let mut damaged: Vec<(HistoryId, (u64, Configuration))> = Vec::new();
         for history in line.iter().skip(usize::from(point == Point::Newest)) {
-            let Some(last) = self.last_readable(history, history.end().0, &mut rules.unread)?
-            else {
+            let end = history.end().0;
+            let last = self.last_readable(history, end, &mut rules.unread)?;
+            if history.id == chosen.id {
+                rules.steps.extend(last.map(|last| Step { first: None, last }));
                 continue;
-            };
-            let mut first = None;
-            if history.id != chosen.id {
-                let Some((_, began)) = self.beginning(history, &line, &mut rules)? else {
-                    continue;
-                };
-                first = Some((
-                    history.origin().filter(|it| it.is(chosen.id)).map_or(0, |it| it.entry),
-                    began,
-                ));
             }
-            rules.steps.push(Step { first, last });
+            let entry_in = |id| history.origin().filter(|it| it.is(id)).map(|it| it.entry);
+            let first = match damaged.iter().find(|(id, _)| entry_in(*id).is_some()) {
+                Some((_, inherited)) => Some(inherited.clone()),
+                None => self
+                    .beginning(history, &line, &mut rules)?
+                    .map(|(_, began)| (entry_in(chosen.id).unwrap_or(0), began)),
+            };
+            if last.as_ref().is_none_or(|(entry, _)| *entry < end) {
+                damaged.extend(first.clone().map(|first| (history.id, first)));
+            }
+            // Without a beginning, all credentials of the restored state that the successor lacks count as withdrawn.
+            rules.steps.extend(last.map(|last| Step { first, last }));
         }
+        rules.unread.dedup_by_key(|error| error.to_string());
         Ok(rules)
     }
 

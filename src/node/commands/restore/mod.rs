@@ -71,7 +71,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             "this machine's clock shows {now}; set it first, because new fencing tokens follow from it"
         )));
     }
-    let Plan { state, original, name: history, withdrawals } =
+    let Plan { state, original, name: history, withdrawals, may_lack_withdrawals } =
         Plan::read(backup, store, point.point(), *old_credentials)?;
     let Backup { cluster, entry, wall_time_ms, topics, bytes, state_hash } = original;
     let (time, place) = (output::time(wall_time_ms), state::place(point.point(), entry));
@@ -97,6 +97,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             fields.extend([
                 ("name".to_owned(), name.into()),
                 ("withdrawals".to_owned(), withdrawals.into()),
+                ("may_lack_withdrawals".to_owned(), may_lack_withdrawals.into()),
             ]);
         }
         output::json(&report);

@@ -21,6 +21,8 @@ pub(super) struct Plan {
     pub(super) name: Option<String>,
     /// The later withdrawals of credentials that stay in force.
     pub(super) withdrawals: Vec<String>,
+    /// Whether the store may hold further withdrawals, in damaged objects or in histories that are no proven successors.
+    pub(super) may_lack_withdrawals: bool,
 }
 
 impl Plan {
@@ -42,6 +44,7 @@ impl Plan {
                 state,
                 name: None,
                 withdrawals: Vec::new(),
+                may_lack_withdrawals: false,
             });
         }
         let (store, all) = arguments.open_all(path)?;
@@ -108,6 +111,13 @@ impl Plan {
         let mut newest_first: Vec<_> = all.iter().collect();
         newest_first.sort_by_key(|it| std::cmp::Reverse(it.end()));
         state.relatives = newest_first.iter().map(|it| it.id.lineage).collect();
-        Ok(Self { state, original, name: Some(history.name().to_owned()), withdrawals })
+        let may_lack_withdrawals = !later.unread.is_empty() || !later.ignored.is_empty();
+        Ok(Self {
+            state,
+            original,
+            name: Some(history.name().to_owned()),
+            withdrawals,
+            may_lack_withdrawals,
+        })
     }
 }
