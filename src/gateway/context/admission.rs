@@ -62,8 +62,8 @@ struct Counts {
     admitted: u64,
     /// The memory of the largest end user. It can be too high until the next review of a full pool.
     largest_bytes: u64,
-    /// Whether a subscription waits for the largest end user to give way.
-    is_awaited: bool,
+    /// What waiting subscriptions have asked the largest end user to give up since the last review.
+    awaited_bytes: u64,
     borrowers: Borrowers<(ConnectionKind, BufferAccount)>,
     by_principal: HashMap<Arc<str>, (Count, Arc<AtomicUsize>)>,
 }
@@ -238,18 +238,20 @@ impl Admission {
         let mut counts = self.lock();
         let own = counts.by_principal.get(&holder.principal).map_or(0, |it| it.0.bytes);
         let [total, own] = [counts.all.bytes, own].map(|it| it - before + after);
-        if after > before
-            && let Err(capacity) =
-                self.check_memory(holder.class, Demand { total, own }, state_bytes)
-        {
-            // The next review takes this part of the reserve back from the largest holder.
-            let missing = total.saturating_sub(memory_pool(capacity).end_user_capacity());
+        if after > before {
+            let capacity = self.capacity(holder.class, state_bytes);
+            // A subscription that can get the memory of the largest holder leaves the reserve to newcomers.
+            let missing = total.saturating_sub(capacity.saturating_add(TOLERATED_BYTES));
             let is_temporary = growth == Growth::Imposed
                 && holder.class == ClientClass::EndUser
                 && own <= counts.largest_bytes / LARGER_FACTOR
                 && missing <= counts.largest_bytes / 2;
-            if missing > 0 || !is_temporary {
-                counts.is_awaited |= is_temporary;
+            let fits = match is_temporary {
+                true => missing == 0,
+                false => memory_pool(capacity).admits(holder.class, Demand { total, own }),
+            };
+            if !fits {
+                counts.awaited_bytes += if is_temporary { after - before } else { 0 };
                 return Err(Shortage { exceeded: Limit::HttpBytes.at(capacity), is_temporary });
             }
         }
@@ -272,14 +274,17 @@ impl Admission {
     pub(super) fn review(&self, state_bytes: u64, is_replica: bool) -> u64 {
         let capacity = self.capacity(ClientClass::EndUser, state_bytes);
         let beside_full_state = |class| self.capacity(class, self.plan.state_bytes);
-        if self.bytes() <= capacity.min(beside_full_state(ClientClass::EndUser)) {
+        let mut counts = self.lock();
+        let awaited_bytes = std::mem::take(&mut counts.awaited_bytes).min(counts.largest_bytes / 4);
+        if counts.all.bytes + awaited_bytes <= capacity.min(beside_full_state(ClientClass::EndUser))
+        {
             return 0;
         }
-        let mut counts = self.lock();
-        let open = capacity.saturating_add(TOLERATED_BYTES);
-        let tolerated = match std::mem::take(&mut counts.is_awaited) {
-            true => FairShare::new(open.saturating_sub(counts.all.trusted_bytes), 0),
-            false => memory_pool(open),
+        let tolerated = match awaited_bytes {
+            0 => memory_pool(capacity.saturating_add(TOLERATED_BYTES)),
+            _ => {
+                FairShare::new(capacity.saturating_sub(counts.all.trusted_bytes + awaited_bytes), 0)
+            }
         };
         let bytes_of =
             |principal: &str| counts.by_principal.get(principal).map_or(0, |it| it.0.bytes);

@@ -11,7 +11,7 @@ use quorate_runtime::memory::Holder;
 /// Claims are rounded down to this size, so a small one is free and few changes take a lock.
 const STEP_BYTES: usize = 8 * 1024;
 /// A subscription waits through several reviews of the connections, because others compete for the freed memory.
-const ATTEMPTS: u32 = 40;
+const ATTEMPTS: u32 = 120;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why a claim cannot grow.

@@ -5,6 +5,7 @@ import os
 import shutil
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from itertools import repeat
 
 from crowds.clients import Http, Mqtt, Refused
@@ -15,7 +16,6 @@ from crowds.shares import others_work
 SETTINGS = {"limits_memory_bytes": "346MiB"}
 LOGINS = 32
 STATE_MIB = 30
-STREAMED_TOPICS = 1200
 KEPT_MIB = 69
 CONNECTION_BYTES = 24 * 1024
 PINGREQ, PINGRESP = b"\xc0\x00", b"\xd0\x00"
@@ -63,16 +63,18 @@ async def fill_connections(cluster: Cluster, names: Iterable[str], node: int = 0
     return held
 
 
-async def growing_streams(cluster: Cluster) -> None:
+async def growing_streams(users: int, topics: int, cluster: Cluster) -> None:
     """Ordinary event streams gain more topics at once than the reserve holds, beside a user with all the memory."""
-    streams = [Http(cluster, name) for name in cluster.users(25)]
+    streams = [Http(cluster, name) for name in cluster.users(users)]
     for stream in streams:
         await stream.subscribe("chat")
     held = await fill_connections(cluster, repeat("greedy"))
-    for number in range(STREAMED_TOPICS):
+    for number in range(topics):
         cluster.put(f"drafts/{number:0800}", b"hello", 0)
     cluster.quorate("views", "put", "burst", "map ?drafts// to chat/<path(1)>")
-    for _ in range(STREAMED_TOPICS):
+    await asyncio.sleep(1.5)
+    await others_work(cluster, "bob")
+    for _ in range(topics):
         for stream in streams:
             assert await stream.receive() == b"hello"
     await asyncio.sleep(2)
@@ -132,7 +134,8 @@ async def lowered_limit(cluster: Cluster) -> None:
 
 
 CHECKS: Checks = {
-    "growing_streams": (growing_streams, SETTINGS),
+    "growing_streams": (partial(growing_streams, 25, 1200), SETTINGS),
+    "many_growing_streams": (partial(growing_streams, 250, 240), SETTINGS),
     "lowered_limit": (lowered_limit, {"limits_memory_bytes": "400MiB"}),
     "growing_state": (growing_state, SETTINGS),
     "idle_http": (idle_http, SETTINGS),
