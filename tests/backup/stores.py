@@ -22,11 +22,12 @@ sys.path.insert(0, str(RELEASED / "lib"))
 import store_buckets  # noqa: E402
 import store_leaders  # noqa: E402
 import store_release  # noqa: E402
+import store_succession  # noqa: E402
 from kit import empty_directory, kill_all, say  # noqa: E402
 from s3_store import S3Store  # noqa: E402
 from store_scene import PORTS, Scene  # noqa: E402
 
-SHORT = [*store_leaders.CHECKS, *store_buckets.CHECKS]
+SHORT = [*store_leaders.CHECKS, *store_buckets.CHECKS, store_succession.damaged_successor]
 ALL: list[Callable[[Scene], None]] = [*SHORT, store_release.upgrade, store_release.one_day]
 
 
