@@ -288,7 +288,7 @@ impl Admission {
         };
         let bytes_of =
             |principal: &str| counts.by_principal.get(principal).map_or(0, |it| it.0.bytes);
-        let kept_bytes = if is_replica { 0 } else { PROTECTED_BYTES };
+        let kept_bytes = if is_replica && awaited_bytes == 0 { 0 } else { PROTECTED_BYTES };
         let review = shedding::review(&counts.borrowers, tolerated, kept_bytes, bytes_of);
         counts.largest_bytes = review.largest_bytes;
         let staying_bytes = counts.all.trusted_bytes + review.protected_bytes;

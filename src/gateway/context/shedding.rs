@@ -99,4 +99,13 @@ mod tests {
     fn a_grown_state_leaves_the_reserve_to_newcomers() {
         assert_eq!(closed("gggggab", 4, 4), [4, 3, 2]);
     }
+
+    #[test]
+    fn a_replica_closes_only_the_small_users_that_do_not_fit() {
+        let borrowers =
+            (0..10_u64).map(|number| (number, (number.to_string().into(), number))).collect();
+        let closed =
+            |kept_bytes| review(&borrowers, FairShare::new(6, 4), kept_bytes, |_| 1).closed;
+        assert_eq!([0, PROTECTED_BYTES].map(closed), [vec![9, 8], vec![]]);
+    }
 }
