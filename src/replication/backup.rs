@@ -71,8 +71,8 @@ pub struct BackupState {
     pub bytes: u64,
     /// A restored log continues beyond this entry too, which other parts of a continuous backup may have reached.
     pub used_entry: u64,
-    /// The lineages that the same clients may have used, newest first.
-    pub relatives: Vec<Lineage>,
+    /// The lineage of the restored cluster, once it is chosen.
+    lineage: Option<Lineage>,
     /// All messages that the queue of the state lacks, if the snapshot has carried them.
     pub messages: Option<Vec<QueuedMessage>>,
 }
@@ -106,7 +106,7 @@ impl BackupState {
             messages,
             bytes: stream.bytes_read(),
             used_entry: 0,
-            relatives: Vec::new(),
+            lineage: None,
         })
     }
 
@@ -116,20 +116,29 @@ impl BackupState {
         describe(&self.machine, self.head.cluster_id, self.bytes)
     }
 
+    /// Chooses the lineage of the restored cluster. `relatives` are the lineages that the same clients may have used, newest first.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the system has no random numbers.
+    pub fn choose_lineage(&mut self, relatives: &[Lineage]) -> Result<Lineage, BackupError> {
+        Ok(*self.lineage.insert(Lineage(self.head.lineage).successor(random_id()?, relatives)))
+    }
+
     /// Creates the directory of a node called `name`, the only member of a new cluster with this state. `dir` must not exist;
     /// after an error it is incomplete.
     ///
     /// # Errors
     /// [`BackupError`].
     pub async fn restore(
-        self,
+        mut self,
         disk: &Arc<dyn Disk>,
         dir: &Path,
         name: &NodeName,
     ) -> Result<Backup, BackupError> {
         let restored = self.describe();
         let supervisor = Supervisor::new("restore");
-        let Self { mut head, mut machine, used_entry, relatives, messages, .. } = self;
+        let lineage = self.lineage.map_or_else(|| self.choose_lineage(&[]), Ok)?;
+        let Self { mut head, mut machine, used_entry, messages, .. } = self;
         machine.queue_recent(messages.unwrap_or_default());
         let Backup { cluster, entry, wall_time_ms, .. } = restored;
         let now_ms = Clock::system().wall_ms();
@@ -140,8 +149,7 @@ impl BackupState {
         );
         machine.skip_to(head.index, now_ms, reason);
         let written =
-            Box::pin(write_directory(disk, dir, name, &head, machine, &relatives, &supervisor))
-                .await;
+            Box::pin(write_directory(disk, dir, name, &head, machine, lineage, &supervisor)).await;
         supervisor.stop(WRITER_PATIENCE).await;
         written.map(|()| restored)
     }
@@ -198,20 +206,22 @@ pub enum BackupError {
     },
 }
 
+/// As drawn by the founders of a cluster: 63 bits, never zero.
+fn random_id() -> Result<u64, StartError> {
+    random_number().map(|number| (number >> 1).max(1))
+}
+
 async fn write_directory(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     name: &NodeName,
     head: &SnapshotHead,
     machine: Machine,
-    relatives: &[Lineage],
+    lineage: Lineage,
     supervisor: &Supervisor,
 ) -> Result<(), BackupError> {
     let mut directory = Directory::open(Arc::clone(disk), dir.to_owned())?;
-    // As drawn by the founders of a cluster: 63 bits, never zero.
-    let id = || random_number().map(|number| (number >> 1).max(1));
-    let (cluster, lineage, node) =
-        (ClusterId(id()?), Lineage(head.lineage).successor(id()?, relatives), NodeId(id()?));
+    let (cluster, node) = (ClusterId(random_id()?), NodeId(random_id()?));
     let role = MemberRole::Voter;
     let member = Member { name: name.as_str().to_owned(), nonce: directory.nonce(), role };
     let machine = machine.into_new_cluster(ClusterIdentity { cluster, lineage }, node, member);

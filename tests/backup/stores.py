@@ -27,7 +27,7 @@ from kit import empty_directory, kill_all, say  # noqa: E402
 from s3_store import S3Store  # noqa: E402
 from store_scene import PORTS, Scene  # noqa: E402
 
-SHORT = [*store_leaders.CHECKS, *store_buckets.CHECKS, store_succession.damaged_successor]
+SHORT = [*store_leaders.CHECKS, *store_buckets.CHECKS, *store_succession.CHECKS]
 ALL: list[Callable[[Scene], None]] = [*SHORT, store_release.upgrade, store_release.one_day]
 
 

@@ -1,6 +1,7 @@
 //! `quorate restore`, and the other subcommands that read backups: `state` and `backups`.
 
 pub mod backups;
+mod earlier_restores;
 mod plan;
 mod source;
 pub mod state;
@@ -71,7 +72,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             "this machine's clock shows {now}; set it first, because new fencing tokens follow from it"
         )));
     }
-    let Plan { state, original, name: history, withdrawals, may_lack_withdrawals } =
+    let Plan { mut state, original, name: history, relatives, withdrawals, may_lack_withdrawals } =
         Plan::read(backup, store, point.point(), *old_credentials)?;
     let Backup { cluster, entry, wall_time_ms, topics, bytes, state_hash } = original;
     let (time, place) = (output::time(wall_time_ms), state::place(point.point(), entry));
@@ -84,6 +85,11 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     }
     withdrawals.iter().for_each(|text| output::note(output::visible(text)));
     if !dry_run {
+        if history.is_some() {
+            state.choose_lineage(&relatives)?;
+        } else if state.machine.sessions().queue_positions().next().is_some() {
+            earlier_restores::avoid(backup, &mut state)?;
+        }
         let _progress = output::spinner(format!("writing {}", dir.display()));
         runtime::block_on(offline::restore_state(state, dir, name))?.map_err(failure)?;
     }

@@ -7,6 +7,7 @@ use crate::Backup;
 use crate::archive::History;
 use crate::archive::reading::{Point, ReadError, Reader, choose};
 use quorate_cli::output;
+use quorate_domain::id::Lineage;
 use quorate_replication::{BackupState, entry_beyond};
 use quorate_runtime::clock::Clock;
 
@@ -19,6 +20,8 @@ pub(super) struct Plan {
     pub(super) original: Backup,
     /// The name of its history; `None` for a backup file.
     pub(super) name: Option<String>,
+    /// The lineages in the store, newest first.
+    pub(super) relatives: Vec<Lineage>,
     /// The later withdrawals of credentials that stay in force.
     pub(super) withdrawals: Vec<String>,
     /// Whether the store may hold further withdrawals, in damaged objects or in histories that are no proven successors.
@@ -43,6 +46,7 @@ impl Plan {
                 original: state.describe(),
                 state,
                 name: None,
+                relatives: Vec::new(),
                 withdrawals: Vec::new(),
                 may_lack_withdrawals: false,
             });
@@ -110,12 +114,13 @@ impl Plan {
         state.used_entry = used.filter(|it| *it < ENTRY_MAX).max().unwrap_or(0);
         let mut newest_first: Vec<_> = all.iter().collect();
         newest_first.sort_by_key(|it| std::cmp::Reverse(it.end()));
-        state.relatives = newest_first.iter().map(|it| it.id.lineage).collect();
+        let relatives = newest_first.iter().map(|it| it.id.lineage).collect();
         let may_lack_withdrawals = !later.unread.is_empty() || !later.ignored.is_empty();
         Ok(Self {
             state,
             original,
             name: Some(history.name().to_owned()),
+            relatives,
             withdrawals,
             may_lack_withdrawals,
         })
