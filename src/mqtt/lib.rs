@@ -153,7 +153,7 @@ async fn serve(
     };
     permit.authenticated();
     metrics::sessions_hosted(context.registry.len());
-    Box::pin(connection.run(inbox, permit.network_of(remote))).await;
+    connection.turns().run(Box::pin(connection.run(inbox, permit.network_of(remote)))).await;
     metrics::sessions_hosted(context.registry.len());
 }
 

@@ -10,6 +10,7 @@ mod shedding;
 mod shutdown;
 mod uptime;
 mod worker_load;
+mod worker_turns;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -26,6 +27,8 @@ pub use self::limits::{GatewayLimits, HEARTBEAT_MAX, READS_MAX};
 pub use self::shutdown::Shutdown;
 pub use self::uptime::Uptime;
 use self::worker_load::WorkerLoad;
+pub use self::worker_turns::Turns;
+use self::worker_turns::WorkerTurns;
 use crate::delivery::held_state::keeper::HeldStates;
 use crate::delivery::held_state::{HeldState, Need};
 use crate::delivery::interest::Interest;
@@ -84,6 +87,7 @@ pub struct GatewayContext {
     pub limits: GatewayLimits,
     pub permits: Permits,
     admission: Arc<Admission>,
+    worker_turns: Vec<Arc<WorkerTurns>>,
     /// The memory for large messages in transit.
     pub buffers: Arc<Buffers>,
     /// Spawns every task of the gateway.
@@ -184,6 +188,7 @@ impl GatewayContext {
             connections: AtomicU64::new(0),
             permits: Permits::new(&limits),
             admission,
+            worker_turns: (0..workers).map(|_| WorkerTurns::new(&supervisor, clock)).collect(),
             buffers,
             limits,
             shutdown: Shutdown::new(supervisor.clone(), clock),

@@ -94,7 +94,8 @@ pub async fn serve_connection(
         Ok(Some(opened)) => {
             tracing::debug!(number, %remote, session = %opened.session.id(), "a session is connected");
             metrics::sessions_hosted(context.registry.len());
-            Box::pin(connection::run(Arc::clone(&context), connection, opened)).await;
+            let turns = context.turns(opened.session.buffers());
+            turns.run(Box::pin(connection::run(Arc::clone(&context), connection, opened))).await;
             metrics::sessions_hosted(context.registry.len());
         }
         Ok(None) => {

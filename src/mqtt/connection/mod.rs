@@ -29,7 +29,7 @@ use super::incoming::publish_rate;
 use super::outgoing::{Chunks, Pause};
 use super::socket::{Progress, Socket};
 use crate::MqttFront;
-use quorate_gateway::context::GatewayContext;
+use quorate_gateway::context::{GatewayContext, Turns};
 use quorate_gateway::session::inbox::{Inbox, wait_until};
 use quorate_gateway::session::service::{End, Response, Session};
 use quorate_protocol::ErrorCode;
@@ -84,6 +84,10 @@ impl Connection {
             in_flight: 0,
         };
         (connection, opened.inbox)
+    }
+
+    pub(super) fn turns(&self) -> Turns {
+        self.context.turns(self.session.buffers())
     }
 
     /// Serves the client, whose limits count for `network`, until its connection ends.

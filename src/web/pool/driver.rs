@@ -201,7 +201,8 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
                 used_at: now,
                 is_leaving: false,
             };
-            Box::pin(driver.serve(inbox, &mut requests, many_rows)).await;
+            let turns = context.turns(driver.session.buffers());
+            turns.run(Box::pin(driver.serve(inbox, &mut requests, many_rows))).await;
             metrics::sessions_hosted(context.registry.len());
             Failure::NotSent
         }

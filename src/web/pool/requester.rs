@@ -29,6 +29,7 @@ use quorate_domain::security::permission::PathPermission;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::record::Topic;
 use quorate_domain::topic::specification::TopicType;
+use quorate_gateway::context::Turns;
 use quorate_gateway::context::memory_claim::MemoryClaim;
 use quorate_gateway::session::open::ClientAddress;
 use quorate_gateway::session::{refusal, request_key};
@@ -129,6 +130,12 @@ impl Requester {
     /// A large answer to the requester, in parts.
     pub(crate) fn download(&self, body: Bytes) -> Download {
         Download::new(self.caller.admitted.get().map(|admitted| &admitted.buffers), body)
+    }
+
+    /// The requester's share of the worker, for reading and parsing a body.
+    pub(crate) fn turns(&self) -> Turns {
+        let admitted = self.caller.admitted.get();
+        admitted.map(|it| self.context.gateway.turns(&it.buffers)).unwrap_or_default()
     }
 
     /// The memory for one body of the requester.

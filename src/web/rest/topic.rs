@@ -1,5 +1,6 @@
 //! One topic: `GET`, `PUT`, `POST` and `DELETE /v1/topics/{path}`.
 
+use std::pin::pin;
 use std::str::FromStr as _;
 use std::sync::Arc;
 
@@ -108,20 +109,22 @@ pub(super) async fn write(
         None => in_turn(account.small_body()).await?,
     };
     let gateway = &requester.context().gateway;
-    let body = whole(requester.upload(), gateway.limits.body_timeout, body, VALUE_BYTES_MAX)
-        .await?
-        .ok_or_else(|| {
-            let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
-            Problem::new(ErrorCode::ValueTooLarge, text)
-        })?;
+    let reading = whole(requester.upload(), gateway.limits.body_timeout, body, VALUE_BYTES_MAX);
+    let body = requester.turns().run(pin!(reading)).await?.ok_or_else(|| {
+        let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
+        Problem::new(ErrorCode::ValueTooLarge, text)
+    })?;
     let room = in_turn(account.room(body.len())).await?;
     drop(place);
     adopt_key(&mut requester, &method, &uri, &headers, &body).await?;
+    let turns = requester.turns();
     if method == Method::POST {
-        let published = publish(&mut requester, &path, &headers, claim, body, room).await;
+        let published =
+            turns.run(pin!(publish(&mut requester, &path, &headers, claim, body, room))).await;
         return Ok(applied(&published.or_else(|refused| first_answer(&requester, refused))?));
     }
-    let outcome = set_as_it_is(&mut requester, &path, &headers, claim, body, room).await;
+    let outcome =
+        turns.run(pin!(set_as_it_is(&mut requester, &path, &headers, claim, body, room))).await;
     let (answer, is_exact) =
         match outcome.or_else(|it| first_answer(&requester, it).map(|first| (first, false))) {
             Err(refused) if refused.code == ErrorCode::UnsatisfiedConstraint => {

@@ -1,5 +1,6 @@
 //! Atomic changes of several topics: `POST /v1/transactions`.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -43,17 +44,17 @@ pub(super) async fn apply(
     };
     let gateway = &requester.context().gateway;
     let bytes_max = TransactionDocument::BYTES_MAX;
-    let body = whole(requester.upload(), gateway.limits.body_timeout, body, bytes_max)
-        .await?
-        .ok_or_else(|| {
-            let text = format!("the JSON of a transaction can have at most {bytes_max} bytes");
-            Problem::new(ErrorCode::ValueTooLarge, text)
-        })?;
+    let reading = whole(requester.upload(), gateway.limits.body_timeout, body, bytes_max);
+    let body = requester.turns().run(pin!(reading)).await?.ok_or_else(|| {
+        let text = format!("the JSON of a transaction can have at most {bytes_max} bytes");
+        Problem::new(ErrorCode::ValueTooLarge, text)
+    })?;
     check_charset(&headers, &body)?;
     let room = in_turn(account.room(body.len())).await?;
     drop(place);
     adopt_key(&mut requester, &Method::POST, &uri, &headers, &body).await?;
-    let outcome = match command_of(&mut requester, body).await {
+    let command = requester.turns().run(pin!(command_of(&mut requester, body))).await;
+    let outcome = match command {
         Ok(command) => requester.command(&command, room).await,
         Err(refused) => Err(refused),
     };

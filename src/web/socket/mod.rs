@@ -203,8 +203,9 @@ async fn open(
             let session = opened.session.id();
             tracing::debug!(number, %remote, %session, "a session is connected by WebSocket");
             metrics::sessions_hosted(context.registry.len());
+            let turns = context.turns(opened.session.buffers());
             let running = connection::run(Arc::clone(&context), opened, socket, lines);
-            context.supervisor.spawn("web socket", running);
+            context.supervisor.spawn("web socket", turns.run(Box::pin(running)));
         }
         Err(refusal) => {
             tracing::debug!(number, %remote, code = %refusal.code, "no session was opened");

@@ -137,7 +137,8 @@ pub(super) async fn apply(
     let supervisor = requester.context().gateway.supervisor.clone();
     supervisor.spawn("web updates", async move {
         let (submitted, unanswered) = mpsc::channel(UNANSWERED_MAX);
-        let submit = submit_all(&mut requester, first, lines, submitted);
+        let submit =
+            requester.turns().run(Box::pin(submit_all(&mut requester, first, lines, submitted)));
         let answer = answer_all(unanswered, answers.clone(), |bytes| claim.resize(bytes).is_ok());
         while_read(answers, async { tokio::join!(submit, answer) }).await;
         drop(in_memory);
