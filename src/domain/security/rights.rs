@@ -178,28 +178,6 @@ impl Rights {
         Self { shared: Arc::clone(&self.shared), bound }
     }
 
-    /// These rights with the branches that templates let `joined` read. The result reads all that these rights read, and beyond
-    /// that only what both `joined` and `last` read. `None` if there is no such branch.
-    #[must_use]
-    pub fn widened(&self, joined: &Self, last: &Self) -> Option<Self> {
-        let read = PathPermission::ReadTopic;
-        let is_unread = |path: &&str| !self.may(read, path);
-        let is_gained = |path: &&str| joined.may(read, path) && last.may(read, path);
-        let paths = joined.bound.iter().map(|(path, _)| path.as_str());
-        let mut branches = paths.filter(is_unread).filter(is_gained).peekable();
-        branches.peek()?;
-        let mut bound: BTreeMap<_, _> = self.bound.iter().cloned().collect();
-        for branch in branches {
-            let below = [self, joined, last].into_iter().flat_map(|it| it.rules_below(branch));
-            for path in below.chain([branch]).filter(is_unread) {
-                let set =
-                    if is_gained(&path) { joined.at(path) } else { PathPermissions::default() };
-                bound.insert(path.to_owned(), set);
-            }
-        }
-        Some(Self { shared: Arc::clone(&self.shared), bound: bound.into_iter().collect() })
-    }
-
     /// Branches that contain everything that a client with templates may read in a branch; none if there is no such list.
     #[must_use]
     pub fn readable_branches_in(&self, branch: &str) -> Option<Vec<&str>> {
@@ -258,13 +236,6 @@ impl Rights {
         let bound = self.bound.iter().skip(first).map(|(path, set)| (path.as_str(), *set));
         let bound = bound.take_while(move |(path, _)| is_below(path, branch));
         literal.chain(bound.filter(move |(path, _)| !assigned.contains_key(*path)))
-    }
-
-    /// Each path strictly below a branch at which the permissions may change.
-    fn rules_below(&self, branch: &str) -> impl Iterator<Item = &str> {
-        let isolated = self.shared.isolated.range(first_below(branch)..).map(String::as_str);
-        let assigned = self.assigned_below(branch).map(|(path, _)| path);
-        assigned.chain(isolated.take_while(move |path| is_below(path, branch)))
     }
 
     fn unbound(shared: Shared) -> Self {

@@ -60,13 +60,8 @@ impl InitialValues {
             .added_until(position)
     }
 
-    /// Leaves out the topics of `before`, which the client has received earlier. Nothing may have been written yet.
-    pub(crate) fn set_before(&mut self, before: Arc<Interest>) {
-        self.walk = TopicWalk::new(ranges(Some(&before), &self.after));
-        self.before = Some(before);
-    }
-
-    fn of(view: HeldState, before: Option<Arc<Interest>>, after: Arc<Interest>) -> Self {
+    /// The same as [`new`](Self::new), for a `view` that already holds the ranges.
+    pub(crate) fn of(view: HeldState, before: Option<Arc<Interest>>, after: Arc<Interest>) -> Self {
         // A pass for topics of high priority takes 0.16 s for a million others.
         let class = match view.has_high_priority() {
             true => Priority::High,

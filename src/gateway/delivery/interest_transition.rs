@@ -11,7 +11,7 @@ use crate::delivery::held_state::{GaveWay, HeldState};
 use crate::delivery::initial_values::InitialValues;
 use crate::delivery::interest::{Interest, selected_ranges};
 use crate::delivery::item::Item;
-use crate::delivery::subscriber::BulkOrder;
+use crate::delivery::subscriber::{BulkOrder, announcements};
 use crate::delivery::write_buffer::{BATCH_BYTES_SOFT, WriteBuffer};
 use quorate_domain::id::{Index, Lineage, Position};
 use quorate_domain::selector::Selections;
@@ -27,6 +27,8 @@ pub struct InterestTransition {
     view: HeldState,
     before: Arc<Interest>,
     after: Arc<Interest>,
+    /// The interest after the last part that was [split off](Self::split_off).
+    reached: Option<Arc<Interest>>,
     notices: Vec<Notice>,
     /// Why topics are unsubscribed.
     reason: UnsubscribeReason,
@@ -91,6 +93,7 @@ impl InterestTransition {
             view,
             before,
             after,
+            reached: None,
             notices,
             reason,
             withheld_after: None,
@@ -122,29 +125,57 @@ impl InterestTransition {
         transition
     }
 
-    /// Takes out the part of this change that leads from `before` to `widened`, to be sent at an earlier position. That part
-    /// counts as no finished change, so a client that loses its connection between the two parts is reset.
+    /// Returns a change from `before` to `after` at an earlier position, from the same state. That part counts as no finished
+    /// change, so a client that loses its connection before the rest is reset.
     pub(crate) fn split_off(
         &mut self,
         position: Position,
         before: &Arc<Interest>,
-        widened: &Arc<Interest>,
+        after: &Arc<Interest>,
         bulk: u64,
     ) -> Self {
-        self.before = Arc::clone(widened);
-        if let Some(rest) = &mut self.bulk {
-            rest.values.set_before(Arc::clone(widened));
-        }
+        self.cover(after);
+        self.reached = Some(Arc::clone(after));
+        let (view, before, after) = (self.view.clone(), Arc::clone(before), Arc::clone(after));
         let values =
-            InitialValues::at(position, self.view.clone(), Arc::clone(before), Arc::clone(widened));
-        let part = Self::of(
-            self.view.clone(),
-            Arc::clone(before),
-            Arc::clone(widened),
-            &[(BY_OTHERS, bulk)],
-        );
+            InitialValues::at(position, view.clone(), Arc::clone(&before), Arc::clone(&after));
+        let part = Self::of(view, before, after, &[(BY_OTHERS, bulk)]);
         let bulk = Some(BulkOrder { bulk, request: BY_OTHERS, position, values });
         Self { position, added_until: Some(position.index), bulk, ..part }
+    }
+
+    /// Makes the state keep all topics of an interest, unless it already does for a change of permissions or for an earlier part.
+    fn cover(&self, interest: &Arc<Interest>) {
+        let at_first = (!self.before.reads_as(&self.after)).then_some(&self.before);
+        let ranges = match self.reached.as_ref().or(at_first) {
+            Some(covered) if covered.has_selections_of(interest) => return,
+            Some(covered) => interest.ranges_beyond(covered),
+            None => {
+                let listened =
+                    interest.listeners().iter().flat_map(|it| selected_ranges(&it.selections));
+                listened.chain(interest.ranges()).collect()
+            }
+        };
+        self.view.will_visit(move || ranges.clone());
+    }
+
+    /// Leaves out what the parts that were split off have done. Nothing may have been written yet.
+    pub(crate) fn renew(&mut self, next_bulk: impl FnOnce() -> u64) {
+        let Some(before) = self.reached.take() else { return };
+        let (view, after, position) = (self.view.clone(), Arc::clone(&self.after), self.position);
+        let requests = self.unsent_requests();
+        let request = requests.first().copied().filter(|_| !before.selects_as(&after));
+        let bulk = request.map(|request| {
+            let values =
+                InitialValues::of(view.clone(), Some(Arc::clone(&before)), Arc::clone(&after));
+            BulkOrder { bulk: next_bulk(), request, position, values }
+        });
+        let initial = announcements(&requests, bulk.as_ref().map_or(0, |it| it.bulk));
+        *self = Self { bulk, ..Self::of(view, before, after, &initial) };
+    }
+
+    pub(crate) fn state(&self) -> &HeldState {
+        &self.view
     }
 
     /// Attaches the initial values that this announces: they are sent after their announcement, so that it
@@ -180,12 +211,17 @@ impl InterestTransition {
     /// whose end it would have announced, in order.
     #[must_use]
     pub fn into_unsent(self) -> (Arc<Interest>, Vec<u64>) {
+        let requests = self.unsent_requests();
+        (self.before, requests)
+    }
+
+    fn unsent_requests(&self) -> Vec<u64> {
         // The last notice is written first.
-        let requests = self.notices.into_iter().rev().filter_map(|notice| match notice {
-            Notice::Initial { request, .. } => Some(request),
+        let requests = self.notices.iter().rev().filter_map(|notice| match notice {
+            Notice::Initial { request, .. } => Some(*request),
             _ => None,
         });
-        (self.before, requests.collect())
+        requests.collect()
     }
 
     /// Writes everything at `position` instead of the end of the view's last entry.
@@ -268,11 +304,7 @@ impl InterestTransition {
         let Some(change) = ListenerChange::of(&before, &after, id) else { return Ok(false) };
         let ListenerChange { held, now } = &change;
         let (position, withheld) = (self.position, self.withheld_after);
-        let added_until = self.added_until;
         self.page(change.ranges(), write_buffer, |topic| {
-            if added_until.is_some_and(|until| topic.added > until) {
-                return None;
-            }
             let (read, reads) = (before.may_read(&topic.path), after.may_read(&topic.path));
             if !reads && withheld.is_some_and(|after| topic.added > after) {
                 return None;
@@ -296,7 +328,8 @@ impl InterestTransition {
     ) -> Result<bool, GaveWay> {
         let walk = self.walk.get_or_insert_with(|| TopicWalk::new(ranges));
         let more = walk.page(&self.view, |topic| {
-            if let Some(item) = item(topic.info()) {
+            let exists = self.added_until.is_none_or(|until| topic.info().added <= until);
+            if exists && let Some(item) = item(topic.info()) {
                 write_buffer.put(&item);
             }
             !write_buffer.is_full()

@@ -86,8 +86,12 @@ impl EventWriter {
                 }
                 let seen;
                 if let (Some(interest), Some(path)) = (renaming, record.own_path()) {
-                    seen =
-                        TopicPath::parse(path).ok().and_then(|own| interest.subscribed_path(&own));
+                    // The removal of a known topic may follow the loss of access to it.
+                    seen = TopicPath::parse(path).ok().and_then(|own| {
+                        interest
+                            .subscribed_path(&own)
+                            .or_else(|| interest.unrestricted().subscribed_path(&own))
+                    });
                     let Some(seen) = &seen else { continue };
                     *path = seen.as_str();
                 }

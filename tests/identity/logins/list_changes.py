@@ -30,7 +30,7 @@ async def lines_of_changes(page: WebSocket) -> list[Any]:
     lines = [await page.read()]
     while int(lines[-1].get("initial", {}).get("request", UNFINISHED_CHANGE)) == UNFINISHED_CHANGE:
         lines.append(await page.read())
-    while "bulk_end" not in lines[-1]:
+    while sum("bulk_end" in line for line in lines) < sum(bool(line.get("initial", {}).get("bulk")) for line in lines):
         lines.append(await page.read())
     return lines
 

@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use super::{EventSource, Transition};
+use super::EventSource;
 use crate::delivery::fanout::Joined;
 use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
 use crate::delivery::item::Item;
 use crate::delivery::journal_cursor::filter::SessionFilter;
+use crate::delivery::journal_cursor::queued;
 use crate::delivery::journal_cursor::turns::{Ticket, Turn};
-use crate::delivery::journal_cursor::{Progress, queued};
 use crate::log::Log;
 use quorate_domain::effect::Effect;
 use quorate_domain::id::Position;
 use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::machine::Machine;
-use quorate_domain::security::identity::Identity;
 use quorate_protocol::handshake::ResetReason;
 use quorate_replication::Wait;
 use quorate_replication::log_state::{Excerpt, Read, Selected};
@@ -74,7 +73,10 @@ impl EventSource {
         }
         filter.take_if(|filter| !filter.is_of(&order.interest));
         let session = self.outbox.session();
-        let filter = filter.get_or_insert_with(|| SessionFilter::new(session, &order.interest));
+        let filter = filter.get_or_insert_with(|| {
+            SessionFilter::new(session, &order.interest)
+                .with_unreadable(self.cursor.vanished.is_some())
+        });
         let mut selecting = std::pin::pin!(self.journal.select(order.after, filter));
         let selected = match futures::future::poll_immediate(&mut selecting).await {
             Some(selected) => selected,
@@ -92,6 +94,9 @@ impl EventSource {
 
     /// Carries out one order to read the journal.
     pub(super) async fn read(&mut self, order: &ReadOrder, mut turn: Option<Turn>) {
+        if self.cursor.vanished.as_ref().is_some_and(|it| it.is_full()) {
+            return self.subscriber.start_over(ResetReason::SelectionsChanged);
+        }
         // What had been applied before the read is certainly part of it.
         let applied = *self.applied.borrow_and_update();
         let selected = self.select(order, &mut turn).await;
@@ -115,7 +120,7 @@ impl EventSource {
                 let work = excerpt.examined() + self.write_buffer.bytes() / BYTES_PER_WORK;
                 self.catch_up.get_or_insert_default().ticket.count(work);
                 drop((excerpt, view, turn));
-                if !self.advance(order, &read) {
+                if !self.advance(order, &read).await {
                     drop(self.write_buffer.take());
                     return;
                 }
@@ -146,25 +151,6 @@ impl EventSource {
                 None => self.subscriber.start_over(ResetReason::Purged),
             },
         }
-    }
-
-    /// Reports a read to the queue, and begins the memberships at which the read has stopped. False if the order was overtaken.
-    fn advance(&mut self, order: &ReadOrder, read: &Progress) -> bool {
-        let narrowed = (!read.unsubscribed.is_empty())
-            .then(|| Arc::new(order.interest.without(read.unsubscribed.iter().copied())));
-        let joined = read.profile.as_deref().map(|profile| {
-            let view = self.context.replication.shared_view();
-            self.context.credentials.rights.of_identity(&view, Identity::of(profile))
-        });
-        let mut queue = self.outbox.lock();
-        if !queue.advance(order, read.to, narrowed) {
-            return false;
-        }
-        if let Some(part) = joined.and_then(|it| queue.widen(&it, || self.subscriber.next_bulk())) {
-            self.cursor.announce_beyond(order);
-            self.transition = Some(Transition::new(Box::new(part)));
-        }
-        true
     }
 
     /// Reads messages from before this connection from the cluster's queue; gives the position that it has reached. A client
@@ -212,7 +198,7 @@ impl EventSource {
     }
 
     /// Waits until the session has queued a change of its interest, or has left the connection.
-    async fn await_change(&self) {
+    pub(super) async fn await_change(&self) {
         self.context.registry.selected(self.outbox.session());
         let _looks_again =
             tokio::time::timeout(self.heartbeats.interval(), self.outbox.woken()).await;

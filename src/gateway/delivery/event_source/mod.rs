@@ -5,6 +5,7 @@
 //! does not ask: the session's queue fills, the session falls behind, and no other session waits for it.
 
 mod catch_up;
+mod early_change;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -216,6 +217,8 @@ impl EventSource {
                     }
                     Next::Idle => {}
                     Next::InterestTransition(mut items) => {
+                        items.renew(|| self.subscriber.next_bulk());
+                        self.cursor.vanished = None;
                         items.set_withheld_after(self.cursor.revocation.end());
                         self.transition = Some(Transition::new(items));
                     }

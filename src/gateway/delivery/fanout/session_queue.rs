@@ -19,7 +19,6 @@ use crate::delivery::interest::Interest;
 use crate::delivery::interest_transition::InterestTransition;
 use crate::delivery::write_buffer::WriteBuffer;
 use quorate_domain::id::{Index, Position, TopicId};
-use quorate_domain::security::rights::Rights;
 use quorate_domain::session::delivery_settings::{DeliverySettings, SessionConflation};
 use quorate_runtime::entropy::HashMap;
 
@@ -55,6 +54,8 @@ pub struct SessionQueue {
     settings: DeliverySettings,
     /// It was too slow and has not received everything since.
     is_behind: bool,
+    /// The reader waits for a change of interest, even for one that changes nothing.
+    is_change_demanded: bool,
 }
 
 #[derive(Debug)]
@@ -146,6 +147,7 @@ impl SessionQueue {
             takes_deltas: false,
             settings: DeliverySettings::default(),
             is_behind: false,
+            is_change_demanded: false,
         }
     }
 
@@ -406,6 +408,7 @@ impl SessionQueue {
         if self.is_live() || self.cursor > Position::end_of_entry(entry) {
             return false;
         }
+        self.is_change_demanded = false;
         // A read that is under way does not know of it: `advance` refuses it.
         let (after, transition) = (Position::end_of_entry(entry), Box::new(transition));
         self.switches.push_back(Switch { after, interest, transition });
@@ -423,20 +426,25 @@ impl SessionQueue {
         });
     }
 
-    /// Widens the interest at the cursor, ahead of the next change of interest, and returns the part of that change which is due
-    /// now. A stateless client needs no such part.
-    pub(crate) fn widen(
+    /// Records that the reader needs a change of interest ahead. False if there is one.
+    pub(crate) fn demand_change(&mut self) -> bool {
+        self.is_change_demanded = self.switches.is_empty();
+        self.is_change_demanded
+    }
+
+    pub(crate) fn is_change_demanded(&self) -> bool {
+        self.is_change_demanded
+    }
+
+    /// Replaces the interest at the cursor, and returns the next queued change. Without one, nothing happens.
+    pub(crate) fn change_early(
         &mut self,
-        joined: &Rights,
-        next_bulk: impl FnOnce() -> u64,
-    ) -> Option<InterestTransition> {
-        let Switch { interest, transition, .. } = self.switches.front_mut()?;
-        let widened = Arc::new(self.interest.widened(joined, interest)?);
-        let before = std::mem::replace(&mut self.interest, widened);
+        interest: Arc<Interest>,
+    ) -> Option<&mut InterestTransition> {
+        let switch = self.switches.front_mut()?;
+        self.interest = interest;
         self.version += 1;
-        transition
-            .has_bulk()
-            .then(|| transition.split_off(self.cursor, &before, &self.interest, next_bulk()))
+        Some(&mut switch.transition)
     }
 
     /// Starts over at `cursor`, whatever the session has missed. Changes of interest that were ahead are

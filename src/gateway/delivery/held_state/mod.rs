@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 use quorate_domain::machine::Machine;
+use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::path_range::PathRange;
 use quorate_domain::topic::record::Topic;
 use quorate_runtime::telemetry::metrics;
@@ -111,6 +112,18 @@ impl HeldState {
     /// Whether any topic has high priority.
     pub(crate) fn has_high_priority(&self) -> bool {
         self.0.has_high_priority
+    }
+
+    /// Whether a walk over the state can find a topic.
+    pub(crate) fn contains(&self, topic: &TopicInfo) -> bool {
+        match &*self.0.content() {
+            Content::Whole(whole) => whole.view.topic(topic.id).is_some(),
+            Content::Part(part) => {
+                let place = part.partition_point(|it| it.info().path < topic.path);
+                part.get(place).is_some_and(|it| it.info().id == topic.id)
+            }
+            Content::Released => false,
+        }
     }
 
     /// Declares ranges that will be visited. If one walk over the state declares its ranges, all have to.

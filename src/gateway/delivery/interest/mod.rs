@@ -107,15 +107,21 @@ impl Interest {
         Self { readable: (!reads_all).then(|| Arc::clone(rights)), ..self }
     }
 
-    /// The same with the branches that the rights `joined` open, as far as `next` keeps them. `None` if there are none.
-    pub(crate) fn widened(&self, joined: &Rights, next: &Self) -> Option<Self> {
-        // A client with unfinished changes ignores unknown topics until the first change of interest, which must be whole.
-        if self.is_empty() || self.former.is_some() || !self.sees_as(next) {
-            return None;
-        }
-        let last = next.readable.clone().unwrap_or_else(|| Arc::new(Rights::all()));
-        let rights = self.readable.as_ref()?.widened(joined, &last)?;
-        Some(Self { readable: Some(Arc::new(rights)), ..self.clone() })
+    /// The same for a session that may read every topic.
+    #[must_use]
+    pub fn unrestricted(&self) -> Self {
+        Self { readable: None, ..self.clone() }
+    }
+
+    /// The same with one more selection; `None` if that exceeds a limit.
+    pub(crate) fn selecting(mut self, scope: &str, selector: Selector) -> Option<Self> {
+        Arc::make_mut(&mut self.selections).add(scope, true, selector).ok()?;
+        Some(self)
+    }
+
+    /// Whether both have the same selections, whatever they may read.
+    pub(crate) fn has_selections_of(&self, other: &Self) -> bool {
+        self.selections == other.selections && self.sees_as(other)
     }
 
     /// The same for a session that sees topics in this tree; none: at their own paths.
@@ -562,36 +568,6 @@ mod tests {
         assert_eq!(member(0..8, "?rooms/7//"), member(7..300, "?rooms/7//"));
         assert_ne!(member(0..8, "?rooms/7//"), member(8..300, "?rooms/7//"));
         assert_eq!(member(0..256, "?rooms//").wanted_keys().len(), 256);
-    }
-
-    #[test]
-    fn an_early_membership_adds_only_what_the_last_lists_permit() {
-        let rules = r#"set "USER" template "r/{$Each Rooms}" permissions [READ_TOPIC]
-            set "USER" template "r/{$Each Rooms}/staff" permissions []
-            set "USER" template "r/{$Each Staff}/staff" permissions [READ_TOPIC]
-            set "USER" template "r/{$Each Muted}/talk" permissions []
-            isolate path "r/1/files"
-            set "OTHER" path "r/1/files" permissions [READ_TOPIC]
-            set "OTHER" path "r/1/hidden" permissions []"#;
-        let store = SecurityStore::defaults().changed(&Script::parse(rules).unwrap(), "").unwrap();
-        let member = |bits: u32| {
-            let list = |(key, bit): (&str, u32)| (key.to_owned(), format!("[{}]", bits >> bit & 1));
-            let given = [("Rooms", 0), ("Staff", 1), ("Muted", 2)].map(list).into();
-            let roles = ["OTHER".to_owned(), "USER".to_owned()];
-            store.rights_of(Identity::granted("ann", &roles[bits as usize >> 3 & 1..], &given))
-        };
-        for bits in 0..4096 {
-            let [first, joined, last] = [bits, bits >> 4, bits >> 8].map(member);
-            let widened = first.widened(&joined, &last).unwrap_or_else(|| first.clone());
-            let has_joined = bits & 0x111 == 0x110;
-            for path in ["r/1", "r/1/staff", "r/1/talk", "r/1/files", "r/1/hidden"] {
-                let [first, joined, last, widened] = [&first, &joined, &last, &widened]
-                    .map(|it| it.may(PathPermission::ReadTopic, path));
-                let most = first || joined && last;
-                assert!(first <= widened && widened <= most, "{bits:x} {path}");
-                assert!(!has_joined || widened == most, "{bits:x} {path}");
-            }
-        }
     }
 
     #[test]

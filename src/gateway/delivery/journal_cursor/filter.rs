@@ -16,6 +16,7 @@ const SHARED_BYTES_MAX: usize = 64 * 1024;
 pub(crate) struct SessionFilter {
     session: SessionId,
     interest: Arc<Interest>,
+    follows_unreadable: bool,
     grouped: OnceLock<Arc<Interest>>,
     patterns: OnceLock<Patterns>,
 }
@@ -23,7 +24,18 @@ pub(crate) struct SessionFilter {
 impl SessionFilter {
     pub(crate) fn new(session: SessionId, interest: &Arc<Interest>) -> Self {
         let interest = Arc::clone(interest);
-        Self { session, interest, grouped: OnceLock::new(), patterns: OnceLock::new() }
+        Self {
+            session,
+            interest,
+            follows_unreadable: false,
+            grouped: OnceLock::new(),
+            patterns: OnceLock::new(),
+        }
+    }
+
+    /// Sets whether the additions and removals of topics that the session may not read are selected too.
+    pub(crate) fn with_unreadable(self, follows_unreadable: bool) -> Self {
+        Self { follows_unreadable, ..self }
     }
 
     pub(crate) fn is_of(&self, interest: &Arc<Interest>) -> bool {
@@ -41,7 +53,10 @@ impl Filter for SessionFilter {
     }
 
     fn patterns(&self) -> &Patterns {
-        self.patterns.get_or_init(|| self.grouped().patterns())
+        self.patterns.get_or_init(|| match self.follows_unreadable {
+            true => self.interest.unrestricted().patterns(),
+            false => self.grouped().patterns(),
+        })
     }
 
     fn wants(&self, topic: &TopicInfo) -> bool {
@@ -49,16 +64,18 @@ impl Filter for SessionFilter {
     }
 
     fn follows_other_topics(&self) -> bool {
-        !self.interest.listeners().is_empty() || self.interest.former().is_some()
+        self.follows_unreadable
+            || !self.interest.listeners().is_empty()
+            || self.interest.former().is_some()
     }
 
     fn identity(&self) -> Option<FilterIdentity> {
         let is_small =
             self.interest.former().is_none() && self.grouped().bytes() <= SHARED_BYTES_MAX;
-        is_small.then(|| Arc::clone(self.grouped()) as FilterIdentity)
+        (is_small && !self.follows_unreadable).then(|| Arc::clone(self.grouped()) as FilterIdentity)
     }
 
     fn has_identity(&self, identity: &FilterIdentity) -> bool {
-        identity.downcast_ref::<Interest>() == Some(self.grouped())
+        !self.follows_unreadable && identity.downcast_ref::<Interest>() == Some(self.grouped())
     }
 }

@@ -3,10 +3,12 @@
 
 mod conflation;
 pub(crate) mod filter;
+pub(crate) mod interest_at;
 pub mod past_edits;
 pub mod queued;
 pub(crate) mod revocation;
 pub(crate) mod turns;
+pub(crate) mod vanished;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,11 +19,11 @@ use crate::delivery::item::{Item, notified_listeners};
 use crate::delivery::journal_cursor::conflation::{Conflated, conflate};
 use crate::delivery::journal_cursor::past_edits::PastEdits;
 use crate::delivery::journal_cursor::revocation::Revocation;
+use crate::delivery::journal_cursor::vanished::{Channel, Vanished};
 use crate::delivery::write_buffer::WriteBuffer;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Position, TopicId};
 use quorate_domain::machine::Machine;
-use quorate_domain::session::profile::Profile;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_protocol::delivery::UnsubscribeReason;
 use quorate_replication::log_state::Excerpt;
@@ -38,8 +40,8 @@ pub(crate) struct JournalCursor {
     /// Topics that were announced before their first event.
     announced: BTreeSet<TopicId>,
     announce_until: Option<Position>,
-    /// The interest before a new membership, whose topics need no announcement. `None` in a replay.
-    known: Option<Arc<Interest>>,
+    /// Present from an early change of interest until the queued one.
+    pub(super) vanished: Option<Box<Vanished>>,
     /// What the session may receive of the time before it was opened.
     pub(super) past: PastEdits,
     pub(super) revocation: Revocation,
@@ -56,8 +58,8 @@ pub(crate) struct Progress {
     pub(crate) unsubscribed: BTreeSet<TopicId>,
     /// The next event may have revoked access, and the session has not queued its change of interest.
     pub(crate) awaits_change: bool,
-    /// The last event gave the session this profile, which may have new memberships.
-    pub(crate) profile: Option<Arc<Profile>>,
+    /// The last event, if it may have changed the session's interest.
+    pub(crate) change: Option<Event>,
 }
 
 impl JournalCursor {
@@ -66,14 +68,6 @@ impl JournalCursor {
     #[must_use]
     pub(crate) fn replaying_until(position: Position) -> Self {
         Self { announce_until: Some(position), ..Self::default() }
-    }
-
-    /// The interest of an order has been widened. As in a replay, the initial values lack the topics that are gone by its end.
-    pub(crate) fn announce_beyond(&mut self, order: &ReadOrder) {
-        if self.announce_until.replace(order.until) != Some(order.until) {
-            self.known = Some(Arc::clone(&order.interest));
-            self.announced.clear();
-        }
     }
 
     /// The session is live: its memory is released.
@@ -96,20 +90,27 @@ impl JournalCursor {
             skipped: 0,
             unsubscribed,
             awaits_change: false,
-            profile: None,
+            change: None,
         };
+        if let Some(vanished) = &mut self.vanished {
+            vanished.begin_read(order.after);
+        }
         for event in excerpt.events().take_while(|event| event.position <= order.until) {
             if write_buffer.is_full() {
                 return progress;
             }
-            if !self.revocation.passes(event, order) {
+            let is_change = self.revocation.is_change(event);
+            if is_change && self.revocation.must_wait(order) {
                 return Progress { awaits_change: true, ..progress };
             }
             self.deliver(order, event, view, write_buffer, &mut progress);
             progress.to = event.position;
-            let is_replay = self.known.is_none() && self.announce_until >= Some(event.position);
-            if let Some(profile) = self.revocation.changed_profile(event).filter(|_| !is_replay) {
-                return Progress { profile: Some(profile), ..progress };
+            if is_change {
+                // A replay, and a client with unfinished changes, already have an interest that is newer than the event.
+                if self.announce_until < Some(event.position) && order.interest.former().is_none() {
+                    return Progress { change: Some(event.clone()), ..progress };
+                }
+                self.revocation.withhold_after(event);
             }
         }
         Progress { to: excerpt.until().min(order.until), ..progress }
@@ -124,9 +125,23 @@ impl JournalCursor {
         progress: &mut Progress,
     ) {
         let Some(topic) = event.effect.topic() else { return };
+        if let (Some(vanished), Effect::TopicRemoved(_)) = (&mut self.vanished, &event.effect) {
+            if vanished.remove(topic, Channel::Listeners, event.position) {
+                for listener in notified_listeners(event, &vanished.unrestricted) {
+                    put(write_buffer, Item::notification(event, listener));
+                }
+            }
+            let is_dropped = progress.unsubscribed.contains(&topic.id)
+                || order.interest.except().contains(&topic.id);
+            if vanished.remove(topic, Channel::Subscription, event.position) && !is_dropped {
+                put(write_buffer, Item::of(event));
+            }
+            return;
+        }
         let limit = self.revocation.limit(event, topic, order);
         if limit.is_none_or(|limit| limit.may_read(&topic.path)) {
             for listener in notified_listeners(event, &order.interest) {
+                self.introduce(event, topic, Channel::Listeners);
                 put(write_buffer, Item::notification(event, listener));
             }
         }
@@ -178,8 +193,8 @@ impl JournalCursor {
                 }
             }
             self.announce(event, topic, &order.interest, view, write_buffer);
-        } else if self.known.is_some() && matches!(event.effect, Effect::TopicRemoved(_)) {
-            self.announce(event, topic, &order.interest, view, write_buffer);
+        } else {
+            self.introduce(event, topic, Channel::Subscription);
         }
         let renamed = match &event.effect {
             Effect::TopicAdded(topic) => order.interest.renamed(topic),
@@ -188,7 +203,27 @@ impl JournalCursor {
         put(write_buffer, Item::of(event).map(|item| item.renamed(renamed.as_ref())));
     }
 
-    /// Announces a topic that the client may not know, before its first event in a replay.
+    /// Records that the client learns of a topic. True if an early change of interest could not introduce it.
+    fn introduce(&mut self, event: &Event, topic: &TopicInfo, channel: Channel) -> bool {
+        self.vanished.as_mut().is_some_and(|it| it.introduce(topic, channel, event.position))
+    }
+
+    /// Whether this is the first value in a replay of a topic that is gone by now.
+    fn is_new_in_replay(&mut self, event: &Event, topic: &TopicInfo, view: &Machine) -> bool {
+        let Some(until) = self.announce_until else { return false };
+        if event.position > until {
+            self.announce_until = None;
+            self.announced.clear();
+            return false;
+        }
+        if self.announced.len() >= ANNOUNCED_TOPICS_MAX {
+            // A client ignores a second announcement.
+            self.announced.clear();
+        }
+        view.topic(topic.id).is_none() && self.announced.insert(topic.id)
+    }
+
+    /// Announces a topic that the client may not know, before its first value.
     fn announce(
         &mut self,
         event: &Event,
@@ -197,18 +232,9 @@ impl JournalCursor {
         view: &Machine,
         write_buffer: &mut WriteBuffer,
     ) {
-        let Some(until) = self.announce_until else { return };
-        if event.position > until {
-            (self.announce_until, self.known) = (None, None);
-            self.announced.clear();
-            return;
-        }
-        if self.announced.len() >= ANNOUNCED_TOPICS_MAX {
-            // A client ignores a second announcement.
-            self.announced.clear();
-        }
-        let is_known = || self.known.as_ref().is_some_and(|known| known.wants(topic));
-        if view.topic(topic.id).is_none() && !is_known() && self.announced.insert(topic.id) {
+        if self.is_new_in_replay(event, topic, view)
+            || self.introduce(event, topic, Channel::Subscription)
+        {
             let (position, last) = (event.position, false);
             let renamed = interest.renamed(topic);
             let topic = renamed.as_ref().unwrap_or(topic);

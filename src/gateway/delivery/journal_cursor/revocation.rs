@@ -3,21 +3,17 @@
 //! A change of interest has its place at the newest entry when the session handles it, which may be long after the
 //! revocation. So live sessions leave the fan-out before an event that may revoke access, and a reader of the journal
 //! passes such an event only if it knows what the session may see afterwards: the newest state shows no difference, or
-//! the change of interest is queued. Until that change it withholds the topics that the change takes away.
-//!
-//! A new membership begins at its own command for the same reason: the reader stops there, and the session's queue widens its
-//! interest ahead of the change.
-
-use std::sync::Arc;
+//! the change of interest is queued. Unless it can take on the exact access at that event, it withholds the topics that the
+//! change takes away.
 
 use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
 use quorate_domain::effect::{Effect, Event, SessionChange};
 use quorate_domain::id::{Index, SessionId};
-use quorate_domain::session::profile::Profile;
 use quorate_domain::topic::info::TopicInfo;
 
-/// The sessions whose access an event may change: their permissions, their trees, or that they are open.
+/// The sessions whose access an event may change: their permissions, their trees, the selections that others make for them,
+/// or that they are open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Concerned {
     All,
@@ -37,6 +33,7 @@ impl Concerned {
                     None
                 }
             },
+            Effect::SelectionsChanged { session, by_other: true, .. } => Some(Self::One(*session)),
             Effect::TopicAdded(_)
             | Effect::TopicRemoved(_)
             | Effect::Value { .. }
@@ -49,8 +46,10 @@ impl Concerned {
 /// What one session's reader knows of a change of the session's access.
 #[derive(Debug, Default)]
 pub(crate) struct Revocation {
-    /// The session, while its access ahead differs from that at the cursor.
-    pending: Option<SessionId>,
+    /// `None` in the local log.
+    session: Option<SessionId>,
+    /// The access ahead differs from the access at the cursor.
+    is_pending: bool,
     /// The first command before the next change of interest that may have revoked access.
     since: Option<Index>,
 }
@@ -58,29 +57,34 @@ pub(crate) struct Revocation {
 impl Revocation {
     /// To be called before each read. `ahead`: the interest after the next change of it, or else in the newest state.
     pub(crate) fn prepare(&mut self, session: SessionId, order: &ReadOrder, ahead: &Interest) {
-        self.pending = (!order.interest.has_access_of(ahead)).then_some(session);
+        self.session = Some(session);
+        self.is_pending = !order.interest.has_access_of(ahead);
     }
 
-    /// Whether the reader may pass an event. False: not before the session has queued its change of interest.
-    pub(super) fn passes(&mut self, event: &Event, order: &ReadOrder) -> bool {
-        let Some(session) = self.pending else { return true };
+    /// Whether an event may change the session's interest. A change of the session itself counts even if a later one undoes it.
+    pub(super) fn is_change(&self, event: &Event) -> bool {
         match Concerned::by(&event.effect) {
-            None => true,
-            Some(Concerned::One(other)) if other != session => true,
-            Some(_) if order.next.is_none() => false,
-            Some(_) => {
-                let index = event.position.index;
-                self.since = Some(self.since.map_or(index, |since| since.min(index)));
-                true
-            }
+            None => false,
+            Some(Concerned::One(session)) => self.session == Some(session),
+            Some(Concerned::All) => self.is_pending && !self.is_withholding(),
         }
     }
 
-    /// The session's new profile, if this event may have given it a part of the access that lies ahead.
-    pub(super) fn changed_profile(&self, event: &Event) -> Option<Arc<Profile>> {
-        let Effect::Session(changed) = &event.effect else { return None };
-        let is_change = matches!(changed.change, SessionChange::Changed { .. });
-        (is_change && self.pending == Some(changed.session)).then(|| Arc::clone(&changed.profile))
+    /// Whether the reader has to wait before such an event until the session has queued its change of interest.
+    pub(super) fn must_wait(&self, order: &ReadOrder) -> bool {
+        self.is_pending && order.next.is_none()
+    }
+
+    /// Takes such an event for the cause of any loss of access that lies ahead.
+    pub(crate) fn withhold_after(&mut self, event: &Event) {
+        if self.is_pending && !matches!(event.effect, Effect::SelectionsChanged { .. }) {
+            let index = event.position.index;
+            self.since = Some(self.since.map_or(index, |since| since.min(index)));
+        }
+    }
+
+    pub(crate) fn is_withholding(&self) -> bool {
+        self.since.is_some()
     }
 
     /// The interest whose access decides whether an event is sent, besides that of the order. The removal of a topic that

@@ -34,6 +34,7 @@ use quorate_domain::machine::Machine;
 use quorate_domain::session::delivery_settings::DeliverySettings;
 use quorate_protocol::delivery::BY_OTHERS;
 use quorate_protocol::handshake::ResetReason;
+use quorate_replication::log_state::Read;
 
 /// Streams of initial values of one session that are being sent; each holds a state in memory. The next
 /// change of interest is sent when one of them has ended.
@@ -59,6 +60,7 @@ pub(crate) struct Subscriber {
     /// The client is sent past events up to here.
     replays_until: Option<Position>,
     is_stateless: bool,
+    is_resumed: bool,
 }
 
 /// Initial values that are to be sent on a stream of their own.
@@ -123,6 +125,7 @@ impl Subscriber {
         let bulks = AtomicU64::new(log.mark(0));
         let mut replays_until = None;
         let next_bulk = || bulks.fetch_add(1, Ordering::Relaxed) + 1;
+        let is_resumed = matches!(beginning, StartMode::Continuous(..));
         let queue = match beginning {
             StartMode::Fresh | StartMode::Past(_) => {
                 SessionQueue::new(here, Arc::default(), slow_after)
@@ -162,6 +165,7 @@ impl Subscriber {
             unsent,
             replays_until,
             is_stateless,
+            is_resumed,
         }
     }
 
@@ -227,7 +231,10 @@ impl Subscriber {
         let before = Position::end_of_entry(index.entry().saturating_sub(1));
         if begin {
             let empty = Arc::default();
-            let cursor = past.unwrap_or(before).min(here);
+            let is_by_others = request >= BY_OTHERS && !after.is_empty();
+            let earlier =
+                is_by_others.then(|| self.before_selections(&view, queue.cursor())).flatten();
+            let cursor = past.or(earlier).unwrap_or(before).min(here);
             let dropped = queue.restart(cursor, empty, slow_after(view.applied()));
             debug_assert!(dropped.is_empty(), "a change before the beginning");
         }
@@ -249,6 +256,26 @@ impl Subscriber {
             self.start_over(ResetReason::SelectionsChanged);
         }
         self.outbox.wake();
+    }
+
+    /// A position before the commands with which others have made the session's first selections. `start` is where this connection began.
+    fn before_selections(&self, view: &Machine, start: Position) -> Option<Position> {
+        if self.is_stateless || self.delivery.log() == Log::Node {
+            return None;
+        }
+        let record = view.session(self.session)?;
+        // A backend may have reacted to a new session before this node attached it.
+        let start = match record.epoch() {
+            1 => Position::end_of_entry(record.opened_at().entry()),
+            _ => start,
+        };
+        // A connected session learns of a selection within moments, so only one that was away has to read from disk.
+        Some(match self.delivery.journal().after(start, 1) {
+            Read::Gone { oldest } if !self.is_resumed => {
+                Position::end_of_entry(oldest.midpoint(view.applied()))
+            }
+            _ => start,
+        })
     }
 
     /// Starts over from current values, since events after the cursor are gone.
@@ -294,7 +321,8 @@ impl Subscriber {
     #[must_use]
     pub(crate) fn follows_access(&self, view: &Machine) -> bool {
         let queued = Arc::clone(self.outbox.lock().newest_interest());
-        queued.has_access_of(&interest_of(&self.context, view, self.session))
+        let is_demanded = self.outbox.lock().is_change_demanded();
+        !is_demanded && queued.has_access_of(&interest_of(&self.context, view, self.session))
     }
 
     /// Delivers events in this way from now on.
@@ -445,7 +473,7 @@ fn reset(
 
 /// The end of each of these requests, in order: the first announces the bulk stream of all, and the
 /// others are complete with it.
-fn announcements(requests: &[u64], bulk: u64) -> Vec<(u64, u64)> {
+pub(crate) fn announcements(requests: &[u64], bulk: u64) -> Vec<(u64, u64)> {
     let bulks = std::iter::once(bulk).chain(std::iter::repeat(0));
     requests.iter().copied().zip(bulks).collect()
 }

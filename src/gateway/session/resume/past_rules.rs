@@ -38,6 +38,29 @@ impl Change {
 }
 
 impl PastRules {
+    /// The rules that were in force after a command, if they have changed since, but not too often. It parses scripts, so it must not
+    /// run on a worker.
+    pub(crate) fn after_command(
+        &self,
+        rules: &VersionedStore,
+        index: Index,
+    ) -> Option<SecurityStore> {
+        let later = rules.revisions().rev().take_while(|it| it.at > index);
+        let (newer, next) = later.enumerate().last().filter(|(newer, _)| *newer < CHANGES_MAX)?;
+        let last_seen = rules.revisions().rev().nth(newer + 1);
+        if last_seen.is_none() && next.version > 1 {
+            return None;
+        }
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        while known.len() > CHANGES_MAX {
+            known.pop_first();
+        }
+        let previous = last_seen.and_then(|it| Some(known.get(&(it.at, it.id))?.after.clone()));
+        let key = (next.at, next.id);
+        let change = known.remove(&key).or_else(|| Change::of(rules, previous, next))?;
+        Some(known.entry(key).or_insert(change).before.clone())
+    }
+
     /// Counts the changes of permissions after a command. It returns `None` if one of them concerns the roles, or if they do not
     /// explain all `configuration_events` since then. It parses scripts, so it must not run on a worker.
     pub(super) fn unrelated_changes(

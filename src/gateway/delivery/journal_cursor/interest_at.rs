@@ -1,0 +1,185 @@
+//! Reconstructs the interest that a command of others gave a session, from the newest state and the later events.
+
+use std::sync::Arc;
+
+use crate::context::GatewayContext;
+use crate::delivery::interest::Interest;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::identity::Identity;
+use quorate_domain::selector::{ScopeChange, Selection, Selections};
+use quorate_domain::session::interests::{ChangedPart, InterestChange};
+use quorate_domain::trees::TreeChange;
+use quorate_replication::log_state::{Selected, SessionChanges};
+
+/// The most later events that are undone. Each reconstruction reads all of them.
+const LATER_EVENTS_MAX: usize = 1_024;
+
+/// `current` with the access that the session had after the command of `event`, and with the selection that the event added.
+/// `None` if too much has changed since.
+pub(crate) async fn interest_at(
+    context: &Arc<GatewayContext>,
+    session: SessionId,
+    event: &Event,
+    current: &Interest,
+) -> Option<Interest> {
+    let index = event.position.index;
+    let view = context.replication.shared_view();
+    let record = view.session(session)?;
+    if view.configuration().feature_level() < FeatureLevel::SECURITY {
+        return None;
+    }
+    let (newest, selections) = (Arc::clone(record.profile()), record.selected().selections);
+    let trees = Some(view.configuration().trees()).filter(|it| it.version() > 0).cloned();
+    let newest_tree = context.registry.tree_of(&view, record);
+    let end = Position::end_of_entry(view.applied());
+    drop(view);
+
+    let own_profile = match &event.effect {
+        Effect::Session(changed) => Some(&changed.profile),
+        _ => None,
+    };
+    let later = match own_profile.is_some() && trees.is_none() {
+        true => Vec::new(),
+        false => later_effects(context, session, index, end).await?,
+    };
+    let changes: Vec<_> = later.iter().filter_map(|it| TreeChange::of(it, session)).collect();
+    let replaced_profile = changes.iter().find_map(|change| match change {
+        TreeChange::Profile { before, .. } => Some(before),
+        TreeChange::Mappings(_) => None,
+    });
+    let profile = Arc::clone(own_profile.or(replaced_profile).unwrap_or(&newest));
+
+    let view = context.replication.shared_view();
+    let rights = context.credentials.rights.of_identity(&view, Identity::of(&profile));
+    let rules = view.configuration().security();
+    let has_later_rules = rules.revisions().next_back().is_some_and(|it| it.at > index)
+        && rules.may_permit_otherwise_since(index.entry().saturating_sub(1));
+    let trees = trees.filter(|_| has_later_rules || !changes.is_empty());
+    let rules = (has_later_rules || trees.is_some()).then(|| rules.clone());
+    drop(view);
+    let (rights, tree) = match rules {
+        None => (rights, newest_tree),
+        Some(rules) => {
+            let shared = Arc::clone(context);
+            let undo = move || {
+                let store = match has_later_rules {
+                    true => shared.credentials.past_rules.after_command(&rules, index)?,
+                    false => rules.store().clone(),
+                };
+                let past = store.rights_of(Identity::of(&profile));
+                let tree = match trees {
+                    Some(trees) => trees.before(session, &newest, &changes, &store)?.tree,
+                    None => newest_tree,
+                };
+                // The cached rights share their memory with other sessions.
+                Some((if past == *rights { rights } else { Arc::new(past) }, tree))
+            };
+            context.supervisor.blocking("past access", undo).await.ok()??
+        }
+    };
+    let interest = current.clone().readable_by(&rights).in_tree(tree);
+    match &event.effect {
+        Effect::SelectionsChanged { change, .. } => {
+            with_selection(interest, change, &later, &selections)
+        }
+        _ => Some(interest),
+    }
+}
+
+/// The changes of a session and of the configuration after a command, up to `end`.
+async fn later_effects(
+    context: &GatewayContext,
+    session: SessionId,
+    index: Index,
+    end: Position,
+) -> Option<Vec<Effect>> {
+    let mut journal = context.replication.cluster_journal_reader();
+    let (mut after, mut effects) = (Position { index, ordinal: u32::MAX }, Vec::new());
+    while after < end {
+        let excerpt = match journal.select(after, &SessionChanges(session)).await {
+            Selected::Events(excerpt) => excerpt,
+            Selected::CaughtUp => break,
+            Selected::Gone { .. } => return None,
+        };
+        let events = excerpt.events().take_while(|event| event.position <= end);
+        let is_own = |effect: &&Effect| match effect {
+            Effect::SelectionsChanged { session: whose, .. } => *whose == session,
+            _ => true,
+        };
+        effects.extend(events.map(|event| &event.effect).filter(is_own).cloned());
+        if effects.len() > LATER_EVENTS_MAX {
+            return None;
+        }
+        after = excerpt.until();
+        drop(excerpt);
+        if after < end {
+            tokio::task::yield_now().await;
+        }
+    }
+    Some(effects)
+}
+
+/// Adds what a change has selected. A deselection loses nothing if it waits for the queued change of interest.
+fn with_selection(
+    interest: Interest,
+    change: &InterestChange,
+    later: &[Effect],
+    newest: &Selections,
+) -> Option<Interest> {
+    let (ChangedPart::Scope(scope), (_, true)) = (change.part(), change.scope_change().parts())
+    else {
+        return Some(interest);
+    };
+    let of_scope = later.iter().filter_map(|effect| match effect {
+        Effect::SelectionsChanged { change: other, .. } if other.part() == change.part() => {
+            Some(other.scope_change())
+        }
+        _ => None,
+    });
+    match last_entry_before(&of_scope.collect::<Vec<_>>(), newest.entries(scope))? {
+        Selection { select: true, selector } => interest.selecting(scope, selector.clone()),
+        _ => Some(interest),
+    }
+}
+
+/// The last entry of a list before the changes that led to `newest`. Following one entry saves a copy of the list for each change.
+fn last_entry_before<'a>(
+    changes: &[&'a ScopeChange],
+    newest: &'a [Selection],
+) -> Option<&'a Selection> {
+    let parts = || changes.iter().map(|change| change.parts());
+    let ever = newest.len() + parts().map(|(dropped, _)| dropped.len()).sum::<usize>();
+    let mut place = ever.checked_sub(parts().filter(|(_, appended)| *appended).count() + 1)?;
+    for (dropped, _) in parts() {
+        match dropped.binary_search_by_key(&place, |(at, _)| *at as usize) {
+            Ok(found) => return Some(&dropped.get(found)?.1),
+            Err(earlier) => place = place.checked_sub(earlier)?,
+        }
+    }
+    newest.get(place)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_domain::selector::Selector;
+
+    #[test]
+    fn the_last_entry_is_found_through_any_later_changes() {
+        for choices in 0..4096 {
+            let (mut selections, mut history) = (Selections::default(), Vec::new());
+            for choice in [0, 3, 6, 9].map(|shift| choices >> shift & 7) {
+                let selector = Selector::parse([">a", ">b", ">a/b", "?a//"][choice / 2]).unwrap();
+                let last = selections.entries("").last().cloned();
+                let change = selections.change("", choice % 2 == 0, selector).unwrap();
+                history.extend(change.map(|change| (last, change)));
+            }
+            for (first, (last, _)) in history.iter().enumerate() {
+                let changes: Vec<_> = history[first..].iter().map(|it| &it.1).collect();
+                assert_eq!(last_entry_before(&changes, selections.entries("")), last.as_ref());
+            }
+        }
+    }
+}
