@@ -24,7 +24,11 @@ final class Completions {
 
     synchronized void add(Runnable completion) {
         waiting.add(completion);
-        if (!hasWorker) {
+        if (!hasWorker && Thread.holdsLock(threads)) {
+            // One line answers many commands. A worker that began now would wake and sleep for each of them.
+            hasWorker = true;
+            threads.onLoop(this::hire);
+        } else if (!hasWorker) {
             hire();
         } else if (!isWatched) {
             isWatched = true;
@@ -33,7 +37,7 @@ final class Completions {
         }
     }
 
-    private void hire() {
+    private synchronized void hire() {
         hasWorker = true;
         long own = ++shift;
         threads.onWorker(() -> {
