@@ -302,6 +302,12 @@ impl SecurityStore {
         self.bind(Arc::new(self.shared_by(identity.roles())), identity)
     }
 
+    /// What these roles may do, to be shared by the clients that have them.
+    #[must_use]
+    pub fn role_rights(&self, roles: &[String]) -> RoleRights {
+        RoleRights(Arc::new(Rights::unbound(self.shared_by(roles))))
+    }
+
     fn shared_by(&self, roles: &[String]) -> Shared {
         let roles = self.closure(roles);
         let (isolated, reserved) = (self.isolated().clone(), self.reserved().clone());

@@ -134,8 +134,10 @@ impl InterestTransition {
         after: &Arc<Interest>,
         bulk: u64,
     ) -> Self {
-        self.cover(after);
-        self.reached = Some(Arc::clone(after));
+        for interest in [before, after] {
+            self.cover(interest);
+            self.reached = Some(Arc::clone(interest));
+        }
         let (view, before, after) = (self.view.clone(), Arc::clone(before), Arc::clone(after));
         let values =
             InitialValues::at(position, view.clone(), Arc::clone(&before), Arc::clone(&after));

@@ -11,7 +11,6 @@ use crate::events::text::EventText;
 use quorate_domain::topic::path::TopicPath;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::delivery::event_source::{Delivery, EventSource};
-use quorate_gateway::delivery::interest::Interest;
 use quorate_gateway::delivery::subscriber::BulkOrder;
 use quorate_gateway::delivery::subscriber::initial_pages::InitialPages;
 use quorate_runtime::memory::{BufferAccount, LARGE_BYTES};
@@ -37,7 +36,7 @@ impl EventWriter {
         loop {
             let written = match source.next().await {
                 Delivery::Events(chunks) => {
-                    let texts = self.text_of(chunks, source.renaming());
+                    let texts = self.text_of(chunks, source.renames().then_some(&source));
                     self.send(texts).await
                 }
                 Delivery::InitialValues(order, permit) => {
@@ -74,7 +73,7 @@ impl EventWriter {
     }
 
     /// The events of whole records.
-    fn text_of(&mut self, chunks: Vec<Bytes>, renaming: Option<&Interest>) -> Vec<Bytes> {
+    fn text_of(&mut self, chunks: Vec<Bytes>, renaming: Option<&EventSource>) -> Vec<Bytes> {
         let mut texts = Vec::new();
         for chunk in chunks {
             let mut out = BytesMut::new();
@@ -85,13 +84,8 @@ impl EventWriter {
                         self.lists.mark_after(request, &self.context.replication.shared_view());
                 }
                 let seen;
-                if let (Some(interest), Some(path)) = (renaming, record.own_path()) {
-                    // The removal of a known topic may follow the loss of access to it.
-                    seen = TopicPath::parse(path).ok().and_then(|own| {
-                        interest
-                            .subscribed_path(&own)
-                            .or_else(|| interest.unrestricted().subscribed_path(&own))
-                    });
+                if let (Some(source), Some(path)) = (renaming, record.own_path()) {
+                    seen = TopicPath::parse(path).ok().and_then(|own| source.known_path(&own));
                     let Some(seen) = &seen else { continue };
                     *path = seen.as_str();
                 }

@@ -75,7 +75,7 @@ impl EventSource {
         let session = self.outbox.session();
         let filter = filter.get_or_insert_with(|| {
             SessionFilter::new(session, &order.interest)
-                .with_unreadable(self.cursor.vanished.is_some())
+                .following(self.cursor.vanished.as_ref().map(|it| it.reach))
         });
         let mut selecting = std::pin::pin!(self.journal.select(order.after, filter));
         let selected = match futures::future::poll_immediate(&mut selecting).await {
@@ -193,7 +193,7 @@ impl EventSource {
         let Some(record) = view.session(session) else { return false };
         let newest = || Arc::new(self.context.interest_of(view, record));
         let ahead = order.next.clone().unwrap_or_else(newest);
-        self.cursor.revocation.prepare(session, order, &ahead);
+        self.cursor.revocation.prepare(record, view.applied(), order, &ahead);
         true
     }
 

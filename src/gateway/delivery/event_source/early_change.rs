@@ -12,7 +12,7 @@ use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
 use crate::delivery::journal_cursor::Progress;
 use crate::delivery::journal_cursor::interest_at::interest_at;
-use crate::delivery::journal_cursor::vanished::Vanished;
+use crate::delivery::journal_cursor::vanished::{Reach, Vanished};
 use quorate_domain::effect::{Effect, Event};
 
 /// What an event means for the interest at the cursor.
@@ -48,16 +48,21 @@ impl EventSource {
             Verdict::Changed(interest) => {
                 let withheld_after = self.cursor.revocation.end();
                 let interest = Arc::new(interest);
+                self.replaced = Some(Arc::clone(&current));
                 let queued = queue.change_early(Arc::clone(&interest));
                 if let Some(queued) = queued.filter(|_| !self.encoding().is_stateless()) {
                     let bulk = self.subscriber.next_bulk();
                     let mut part = queued.split_off(read.to, &current, &interest, bulk);
                     part.set_withheld_after(withheld_after);
+                    let has_moved = !interest.sees_as(&current);
                     let (state, withheld) =
                         (part.state().clone(), Some(interest).zip(withheld_after));
-                    self.cursor.vanished.get_or_insert_with(|| {
+                    let vanished = self.cursor.vanished.get_or_insert_with(|| {
                         Box::new(Vanished::new(state, &current, read.to.index, withheld))
                     });
+                    if has_moved {
+                        vanished.reach = Reach::Everywhere;
+                    }
                     self.transition = Some(Transition::new(Box::new(part)));
                 }
             }
@@ -85,10 +90,7 @@ impl EventSource {
         let may_lack_values = self.cursor.revocation.is_withholding() && !is_stateless;
         match found {
             Some(found) if found == *current => Verdict::Unchanged,
-            Some(found)
-                if (current.is_empty() || found.sees_as(current))
-                    && (!may_lack_values || next.is_some_and(|it| it.has_access_of(&found))) =>
-            {
+            Some(found) if !may_lack_values || next.is_some_and(|it| it.has_access_of(&found)) => {
                 Verdict::Changed(found)
             }
             _ => Verdict::LeftToQueue,

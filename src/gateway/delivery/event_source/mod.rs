@@ -30,6 +30,7 @@ use crate::delivery::write_buffer::WriteBuffer;
 use crate::log::Log;
 use quorate_domain::id::{Index, Position};
 use quorate_domain::session::record::Session;
+use quorate_domain::topic::path::TopicPath;
 use quorate_protocol::handshake::ResetReason;
 use quorate_replication::log_state::JournalReader;
 use quorate_runtime::memory::BufferAccount;
@@ -63,6 +64,8 @@ pub struct EventSource {
     has_begun: bool,
     transition: Option<Transition>,
     renaming: Option<Arc<Interest>>,
+    /// The interest of the last read, if an early change has replaced it.
+    replaced: Option<Arc<Interest>>,
     /// Batches that were handed out last, and when.
     written: Option<(usize, u64)>,
     linger: Duration,
@@ -128,6 +131,7 @@ impl EventSource {
             has_begun: false,
             transition: None,
             renaming: None,
+            replaced: None,
             written: None,
             linger: Duration::ZERO,
             paced_until: None,
@@ -148,14 +152,24 @@ impl EventSource {
 
     /// The interest by which the last events were chosen.
     pub fn interest(&self) -> Arc<Interest> {
-        Arc::clone(self.outbox.lock().interest())
+        self.replaced.clone().unwrap_or_else(|| Arc::clone(self.outbox.lock().interest()))
     }
 
-    /// If the session has a tree, the interest that gives the paths of the last values and unsubscriptions. During a change of
-    /// interest it is the former one, because the client knows the topics that leave by their former paths.
+    /// Whether the last values and unsubscriptions need [`known_path`](Self::known_path), because the session has or had a tree.
     #[must_use]
-    pub fn renaming(&self) -> Option<&Interest> {
-        self.renaming.as_deref()
+    pub fn renames(&self) -> bool {
+        self.renaming.is_some()
+    }
+
+    /// The path under which the client knows a topic of the last events. During a change of interest it is the former path.
+    #[must_use]
+    pub fn known_path(&self, own: &TopicPath) -> Option<TopicPath> {
+        let interest = self.renaming.as_ref()?;
+        interest.subscribed_path(own).or_else(|| {
+            // After an early change, the removal of a known topic may follow the loss of access to it.
+            let at_first = self.cursor.vanished.as_ref()?.unrestricted.subscribed_path(own);
+            at_first.or_else(|| interest.unrestricted().subscribed_path(own))
+        })
     }
 
     /// Waits for the next bytes or initial values. To be called when the last ones have been written:
@@ -253,7 +267,9 @@ impl EventSource {
     /// a progress item. A session that catches up gets that item when it joins the fan-out.
     fn take_from_queue(&mut self) -> Next {
         let mut queue = self.outbox.lock();
-        self.renaming = Some(queue.interest()).filter(|it| it.has_tree()).cloned();
+        self.replaced = None;
+        let had_tree = self.cursor.vanished.as_ref().is_some_and(|it| it.unrestricted.has_tree());
+        self.renaming = Some(queue.interest()).filter(|it| had_tree || it.has_tree()).cloned();
         let next = queue.next(&mut self.write_buffer);
         if self.write_buffer.is_open_ended() && !self.write_buffer.encoding().is_stateless() {
             // Batches are taken whole, so the cursor is at the end of an entry.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::delivery::interest::Interest;
+use crate::delivery::journal_cursor::vanished::Reach;
 use quorate_domain::id::SessionId;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_replication::log_state::{Filter, FilterIdentity, Patterns};
@@ -16,7 +17,7 @@ const SHARED_BYTES_MAX: usize = 64 * 1024;
 pub(crate) struct SessionFilter {
     session: SessionId,
     interest: Arc<Interest>,
-    follows_unreadable: bool,
+    known: Option<Reach>,
     grouped: OnceLock<Arc<Interest>>,
     patterns: OnceLock<Patterns>,
 }
@@ -24,18 +25,12 @@ pub(crate) struct SessionFilter {
 impl SessionFilter {
     pub(crate) fn new(session: SessionId, interest: &Arc<Interest>) -> Self {
         let interest = Arc::clone(interest);
-        Self {
-            session,
-            interest,
-            follows_unreadable: false,
-            grouped: OnceLock::new(),
-            patterns: OnceLock::new(),
-        }
+        Self { session, interest, known: None, grouped: OnceLock::new(), patterns: OnceLock::new() }
     }
 
-    /// Sets whether the additions and removals of topics that the session may not read are selected too.
-    pub(crate) fn with_unreadable(self, follows_unreadable: bool) -> Self {
-        Self { follows_unreadable, ..self }
+    /// Also selects the additions and removals of the topics that the client may know from before an early change.
+    pub(crate) fn following(self, known: Option<Reach>) -> Self {
+        Self { known, ..self }
     }
 
     pub(crate) fn is_of(&self, interest: &Arc<Interest>) -> bool {
@@ -53,9 +48,14 @@ impl Filter for SessionFilter {
     }
 
     fn patterns(&self) -> &Patterns {
-        self.patterns.get_or_init(|| match self.follows_unreadable {
-            true => self.interest.unrestricted().patterns(),
-            false => self.grouped().patterns(),
+        self.patterns.get_or_init(|| match self.known {
+            None => self.grouped().patterns(),
+            Some(Reach::Selected) => self.interest.unrestricted().patterns(),
+            Some(Reach::Everywhere) => {
+                let mut all = Patterns::default();
+                all.add_branch("");
+                all
+            }
         })
     }
 
@@ -64,7 +64,7 @@ impl Filter for SessionFilter {
     }
 
     fn follows_other_topics(&self) -> bool {
-        self.follows_unreadable
+        self.known.is_some()
             || !self.interest.listeners().is_empty()
             || self.interest.former().is_some()
     }
@@ -72,10 +72,10 @@ impl Filter for SessionFilter {
     fn identity(&self) -> Option<FilterIdentity> {
         let is_small =
             self.interest.former().is_none() && self.grouped().bytes() <= SHARED_BYTES_MAX;
-        (is_small && !self.follows_unreadable).then(|| Arc::clone(self.grouped()) as FilterIdentity)
+        (is_small && self.known.is_none()).then(|| Arc::clone(self.grouped()) as FilterIdentity)
     }
 
     fn has_identity(&self, identity: &FilterIdentity) -> bool {
-        !self.follows_unreadable && identity.downcast_ref::<Interest>() == Some(self.grouped())
+        self.known.is_none() && identity.downcast_ref::<Interest>() == Some(self.grouped())
     }
 }

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use crate::context::GatewayContext;
 use crate::delivery::interest::Interest;
+use crate::session::resume::past_rules::PastRules;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Index, Position, SessionId};
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::identity::Identity;
+use quorate_domain::security::rights::Rights;
 use quorate_domain::selector::{ScopeChange, Selection, Selections};
 use quorate_domain::session::interests::{ChangedPart, InterestChange};
+use quorate_domain::session::profile::Profile;
 use quorate_domain::trees::TreeChange;
 use quorate_replication::log_state::{Selected, SessionChanges};
 
@@ -51,41 +54,65 @@ pub(crate) async fn interest_at(
     });
     let profile = Arc::clone(own_profile.or(replaced_profile).unwrap_or(&newest));
 
-    let view = context.replication.shared_view();
-    let rights = context.credentials.rights.of_identity(&view, Identity::of(&profile));
-    let rules = view.configuration().security();
-    let has_later_rules = rules.revisions().next_back().is_some_and(|it| it.at > index)
-        && rules.may_permit_otherwise_since(index.entry().saturating_sub(1));
-    let trees = trees.filter(|_| has_later_rules || !changes.is_empty());
-    let rules = (has_later_rules || trees.is_some()).then(|| rules.clone());
-    drop(view);
-    let (rights, tree) = match rules {
-        None => (rights, newest_tree),
-        Some(rules) => {
-            let shared = Arc::clone(context);
-            let undo = move || {
-                let store = match has_later_rules {
-                    true => shared.credentials.past_rules.after_command(&rules, index)?,
-                    false => rules.store().clone(),
-                };
-                let past = store.rights_of(Identity::of(&profile));
-                let tree = match trees {
-                    Some(trees) => trees.before(session, &newest, &changes, &store)?.tree,
-                    None => newest_tree,
-                };
-                // The cached rights share their memory with other sessions.
-                Some((if past == *rights { rights } else { Arc::new(past) }, tree))
-            };
-            context.supervisor.blocking("past access", undo).await.ok()??
+    let (rights, is_exact) = rights_at(context, index, &profile).await;
+    let interest = current.clone().readable_by(&rights);
+    // The newest rules can replace unknown ones for a change of a list, but they must not apply to roles that the session has lost.
+    let is_usable =
+        profile.roles == newest.roles && (own_profile.is_some() || interest.reads_as(current));
+    if !is_exact && !is_usable {
+        return None;
+    }
+    let tree = match trees.filter(|_| !changes.is_empty()) {
+        None => newest_tree,
+        Some(trees) => {
+            let store =
+                context.replication.shared_view().configuration().security().store().clone();
+            let undo = move || trees.before(session, &newest, &changes, &store);
+            context.supervisor.blocking("session tree", undo).await.ok()??.tree
         }
     };
-    let interest = current.clone().readable_by(&rights).in_tree(tree);
+    let interest = interest.in_tree(tree);
     match &event.effect {
         Effect::SelectionsChanged { change, .. } => {
             with_selection(interest, change, &later, &selections)
         }
         _ => Some(interest),
     }
+}
+
+/// The rights of a profile after a command, and whether the rules of that time are known. Otherwise the newest rules apply.
+async fn rights_at(
+    context: &Arc<GatewayContext>,
+    index: Index,
+    profile: &Arc<Profile>,
+) -> (Arc<Rights>, bool) {
+    let view = context.replication.shared_view();
+    let newest = context.credentials.rights.of_identity(&view, Identity::of(profile));
+    let rules = view.configuration().security();
+    if rules.revisions().next_back().is_none_or(|it| it.at <= index)
+        || !rules.may_permit_otherwise_since(index.entry().saturating_sub(1))
+    {
+        return (newest, true);
+    }
+    let Some(next) = PastRules::next_revision(rules, index) else { return (newest, false) };
+    let mut past = context.credentials.past_rules.known_rights_before(next, Identity::of(profile));
+    if past.is_none() {
+        let (shared, profile, rules, next) =
+            (Arc::clone(context), Arc::clone(profile), rules.clone(), next.clone());
+        drop(view);
+        let undo = move || {
+            shared.credentials.past_rules.rights_before(&rules, &next, Identity::of(&profile))
+        };
+        past = context.supervisor.blocking("past rules", undo).await.ok().flatten();
+    }
+    let is_exact = past.is_some();
+    (past.filter(|past| *past != newest).unwrap_or(newest), is_exact)
+}
+
+/// Waits until the journal has the events of a state, which becomes visible a moment earlier. `None` if the node stops.
+pub(crate) async fn await_journal(context: &GatewayContext, end: Position) -> Option<()> {
+    let mut applied = context.replication.journal().applied();
+    applied.wait_for(|entry| *entry >= end.index.entry()).await.ok().map(drop)
 }
 
 /// The changes of a session and of the configuration after a command, up to `end`.
@@ -95,6 +122,7 @@ async fn later_effects(
     index: Index,
     end: Position,
 ) -> Option<Vec<Effect>> {
+    await_journal(context, end).await?;
     let mut journal = context.replication.cluster_journal_reader();
     let (mut after, mut effects) = (Position { index, ordinal: u32::MAX }, Vec::new());
     while after < end {

@@ -10,6 +10,7 @@ use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
 use quorate_domain::effect::{Effect, Event, SessionChange};
 use quorate_domain::id::{Index, SessionId};
+use quorate_domain::session::record::Session;
 use quorate_domain::topic::info::TopicInfo;
 
 /// The sessions whose access an event may change: their permissions, their trees, the selections that others make for them,
@@ -50,14 +51,26 @@ pub(crate) struct Revocation {
     session: Option<SessionId>,
     /// The access ahead differs from the access at the cursor.
     is_pending: bool,
+    /// How often the session's identity has changed, and an entry up to which these changes lie.
+    own_changes: (u32, u64),
     /// The first command before the next change of interest that may have revoked access.
     since: Option<Index>,
 }
 
 impl Revocation {
     /// To be called before each read. `ahead`: the interest after the next change of it, or else in the newest state.
-    pub(crate) fn prepare(&mut self, session: SessionId, order: &ReadOrder, ahead: &Interest) {
-        self.session = Some(session);
+    pub(crate) fn prepare(
+        &mut self,
+        record: &Session,
+        applied: u64,
+        order: &ReadOrder,
+        ahead: &Interest,
+    ) {
+        self.session = Some(record.id());
+        let changes = record.role_version().wrapping_sub(1);
+        if changes != self.own_changes.0 {
+            self.own_changes = (changes, applied);
+        }
         self.is_pending = !order.interest.has_access_of(ahead);
     }
 
@@ -66,7 +79,11 @@ impl Revocation {
         match Concerned::by(&event.effect) {
             None => false,
             Some(Concerned::One(session)) => self.session == Some(session),
-            Some(Concerned::All) => self.is_pending && !self.is_withholding(),
+            Some(Concerned::All) => {
+                // A later role or list can give back what this event takes away.
+                let may_be_hidden = event.position.index.entry() <= self.own_changes.1;
+                (self.is_pending || may_be_hidden) && !self.is_withholding()
+            }
         }
     }
 
@@ -102,6 +119,6 @@ impl Revocation {
 
     /// The reader has reached a change of interest. Gives the command after which events were withheld.
     pub(crate) fn end(&mut self) -> Option<Index> {
-        std::mem::take(self).since
+        self.since.take()
     }
 }

@@ -21,16 +21,26 @@ pub(super) enum Channel {
     Listeners,
 }
 
+/// Where the topics that a client knows can lie.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reach {
+    /// Within its selections, which early changes never narrow.
+    Selected,
+    /// Its session tree has changed.
+    Everywhere,
+}
+
 /// The knowledge of one client since its first early change.
 #[derive(Debug)]
 pub(crate) struct Vanished {
+    pub(crate) reach: Reach,
     state: HeldState,
     /// The interest before the first early change, and the command of that change.
     first: (Arc<Interest>, Index),
     /// The command after which the additions that this interest cannot read were withheld before that change.
     withheld: Option<(Arc<Interest>, Index)>,
     /// The first interest without its rights, which finds the listeners of a topic that can no longer be read.
-    pub(super) unrestricted: Interest,
+    pub(crate) unrestricted: Interest,
     /// Where each topic was introduced since.
     introduced: BTreeMap<(TopicId, Channel), Position>,
     /// The introductions and removals of the last read, which may have been thrown away.
@@ -45,6 +55,7 @@ impl Vanished {
         withheld: Option<(Arc<Interest>, Index)>,
     ) -> Self {
         Self {
+            reach: Reach::Selected,
             state,
             first: (Arc::clone(before), command),
             withheld,

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::context::GatewayContext;
 use crate::delivery::former_interests::{Former, selected_before};
 use crate::delivery::interest::Interest;
+use crate::delivery::journal_cursor::interest_at::await_journal;
 use crate::delivery::subscriber::{PastStart, StartMode};
 use crate::session::open::has_feature;
 use crate::session::refusal::OpenRefused;
@@ -356,6 +357,7 @@ async fn selections_changed(
     let roles = record.map(|record| record.roles().to_vec()).unwrap_or_default();
     let profile = record.map(|record| Arc::clone(record.profile()));
     drop(view);
+    await_journal(context, end).await.ok_or(ResetReason::Purged)?;
     let mut missed = Missed::default();
     let mut tree_changes = Vec::new();
     let mut after = position;
