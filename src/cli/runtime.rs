@@ -65,7 +65,7 @@ pub async fn with_waiting_notes<F: Future>(waits_for: impl Fn() -> String, futur
         let now = Clock::system().now();
         let started = *started.get_or_insert(now - SILENCE_MAX);
         let seconds = now.saturating_duration_since(started).as_secs_f64();
-        output::note(format!("waiting for {}, for {seconds:.0} s", waits_for()));
+        output::note(format!("waiting for {} ({seconds:.0} s so far)", waits_for()));
         silence = REMINDER_INTERVAL;
     }
 }

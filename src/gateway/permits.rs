@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::context::GatewayLimits;
+use crate::context::fair_semaphore::FairSemaphore;
 use crate::session::network_permits::NetworkPermits;
 use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
@@ -22,14 +23,14 @@ const EXPENSIVE_FETCHES_MAX: usize = 1;
 pub struct Permits {
     pub handshakes: Arc<NetworkPermits>,
     /// For writing to a bulk stream.
-    pub bulk: Semaphore,
+    pub(crate) bulk: FairSemaphore,
     /// For rows that wait to be sent on bulk streams.
     unread_results: SharedPool,
     unread_results_max: u64,
     pending_reads: SharedPool,
     /// For large fetches, and for texts of metrics.
-    pub(super) fetches: Semaphore,
-    pub(super) expensive_fetches: Semaphore,
+    pub(super) fetches: FairSemaphore,
+    pub(super) expensive_fetches: FairSemaphore,
     pub(super) request_bytes: SharedPool,
     missing_topics: SharedPool,
     pub(super) backups: BackupSlots,
@@ -47,11 +48,11 @@ impl Permits {
     pub(super) fn new(limits: &GatewayLimits) -> Self {
         Self {
             handshakes: NetworkPermits::new(limits.handshakes_max),
-            bulk: Semaphore::new(limits.bulk_streams),
+            bulk: FairSemaphore::new(limits.bulk_streams),
             unread_results: SharedPool::default(),
             unread_results_max: limits.fetches_unsent as u64,
-            fetches: Semaphore::new(FETCHES_MAX),
-            expensive_fetches: Semaphore::new(EXPENSIVE_FETCHES_MAX),
+            fetches: FairSemaphore::new(FETCHES_MAX),
+            expensive_fetches: FairSemaphore::new(EXPENSIVE_FETCHES_MAX),
             pending_reads: SharedPool::default(),
             request_bytes: SharedPool::default(),
             missing_topics: SharedPool::default(),

@@ -3,6 +3,7 @@
 pub mod admission;
 mod balance;
 mod credentials;
+pub(crate) mod fair_semaphore;
 pub(crate) mod heartbeats;
 mod limits;
 pub mod memory_claim;

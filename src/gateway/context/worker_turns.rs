@@ -71,6 +71,11 @@ impl GatewayContext {
 }
 
 impl Turns {
+    /// Does one piece of work in the next turn of its user.
+    pub fn compute<T>(self, work: impl FnOnce() -> T) -> impl Future<Output = T> {
+        self.run(futures::future::lazy(|_| work()))
+    }
+
     /// Polls `work` only in the turns of its user. Backends and administrators never wait.
     pub fn run<F: Future + Unpin>(self, mut work: F) -> impl Future<Output = F::Output> {
         let mut ticket = None;

@@ -1,12 +1,14 @@
 //! Permits to write initial values and fetched rows, shared by all sessions of the node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::context::GatewayContext;
+use crate::context::fair_semaphore::{FairPermit, FairSemaphore};
 use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::BufferAccount;
 
 /// A stream that takes nothing for so long loses its permit, and one that takes little has to queue for it
 /// again: permits are few, and others wait for them.
@@ -15,20 +17,31 @@ const PERMIT_TIME: Duration = Duration::from_millis(250);
 /// The permit of a stream that is being written.
 #[derive(Debug)]
 pub struct BulkPermit<'a> {
-    permits: &'a Semaphore,
+    permits: &'a FairSemaphore,
+    principal: Arc<str>,
     clock: Clock,
     client_timeout: Duration,
-    permit: Option<(SemaphorePermit<'a>, Instant)>,
+    permit: Option<(FairPermit<'a>, Instant)>,
 }
 
 impl<'a> BulkPermit<'a> {
     /// For a stream that takes one of the node's permits when it begins to write.
-    pub(crate) fn of(context: &'a GatewayContext) -> Self {
-        Self::new(&context.permits.bulk, context.clock, context.limits.bulk_timeout)
+    pub(crate) fn of(context: &'a GatewayContext, buffers: &BufferAccount) -> Self {
+        Self::new(
+            &context.permits.bulk,
+            buffers.holder().principal,
+            context.clock,
+            context.limits.bulk_timeout,
+        )
     }
 
-    fn new(permits: &'a Semaphore, clock: Clock, client_timeout: Duration) -> Self {
-        Self { permits, clock, client_timeout, permit: None }
+    fn new(
+        permits: &'a FairSemaphore,
+        principal: Arc<str>,
+        clock: Clock,
+        client_timeout: Duration,
+    ) -> Self {
+        Self { permits, principal, clock, client_timeout, permit: None }
     }
 
     /// Waits until the client has taken a part, and releases the permit if that takes long. `None` if the client does not read.
@@ -49,8 +62,7 @@ impl<'a> BulkPermit<'a> {
             return;
         }
         self.permit = None;
-        // It is never closed.
-        let permit = self.permits.acquire().await.ok();
+        let permit = self.permits.acquire(&self.principal).await;
         self.permit = permit.map(|permit| (permit, self.clock.now()));
     }
 
@@ -67,9 +79,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_stream_lets_others_write_first() {
         const MOMENT: Duration = Duration::from_millis(1);
-        let permits = Semaphore::new(1);
+        let permits = FairSemaphore::new(1);
         let [mut slow, mut other] =
-            [(); 2].map(|()| BulkPermit::new(&permits, Clock::system(), MOMENT));
+            [(); 2].map(|()| BulkPermit::new(&permits, "ann".into(), Clock::system(), MOMENT));
         slow.renew().await;
         let mut waits = Box::pin(other.renew());
         assert!(tokio::time::timeout(MOMENT, &mut waits).await.is_err());

@@ -26,7 +26,7 @@ pub(crate) async fn explain(
 ) -> Result<Answer, Answer> {
     let topic = question.topic.as_deref().map(TopicPath::parse).transpose();
     let topic = topic.map_err(|error| refused(ErrorCode::InvalidPath, &error.to_string(), None))?;
-    let _turn = turn(context, &context.permits.expensive_fetches, &view)
+    let _turn = turn(context, &context.permits.expensive_fetches, &reader.principal, &view)
         .await
         .map_err(|invalid| refused(invalid.code, &invalid.text, Some(RETRY_MS)))?;
     let id = question.session;

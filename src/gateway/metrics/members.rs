@@ -260,7 +260,7 @@ async fn own_disconnections(
     bytes_max: usize,
 ) -> NodeMetrics {
     let node = context.replication.member().name.to_string();
-    let _turn = context.permits.fetches.acquire().await;
+    let _turn = context.permits.fetches.acquire_for_operator().await;
     let registry = Arc::clone(&context.registry);
     let search = move || registry.disconnections.search(&text, bytes_max);
     match context.supervisor.blocking("disconnections", search).await {
@@ -272,7 +272,7 @@ async fn own_disconnections(
 async fn own_lags(context: &GatewayContext, bytes_max: usize) -> NodeMetrics {
     let node = context.replication.member().name.to_string();
     // It is never closed.
-    let _turn = context.permits.fetches.acquire().await;
+    let _turn = context.permits.fetches.acquire_for_operator().await;
     let (replication, registry) = (context.replication.clone(), Arc::clone(&context.registry));
     let measure = move || lags::table(&replication, &registry.outboxes(), bytes_max);
     match context.supervisor.blocking("lags", measure).await {
@@ -301,7 +301,7 @@ async fn own_metrics(
     };
     let node = context.replication.member().name.to_string();
     // It is never closed.
-    let _turn = context.permits.fetches.acquire().await;
+    let _turn = context.permits.fetches.acquire_for_operator().await;
     match context.supervisor.blocking("metrics", select).await {
         Ok((text, is_cut)) => NodeMetrics { node, text, is_cut, missing: None },
         Err(lost) => without_metrics(node, lost.to_string()),

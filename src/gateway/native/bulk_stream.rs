@@ -59,7 +59,7 @@ pub(crate) async fn send_rows(
     let begin = BulkBegin { bulk, purpose, position: Position::end_of_entry(entry) };
     let mut stream = open(context, connection, begin).await?;
     stream.report_to(buffers);
-    let mut permit = BulkPermit::of(context);
+    let mut permit = BulkPermit::of(context, buffers);
     let count = rows.len() as u64;
     let mut buffer = BytesMut::new();
     for row in rows {

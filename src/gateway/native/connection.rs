@@ -244,6 +244,7 @@ impl NativeConnection {
             Response::Events(source) => {
                 let (context, connection) = (Arc::clone(&self.context), self.connection.clone());
                 let run = event_writer::run(context, connection, source, self.session.id());
+                let run = self.context.turns(self.session.buffers()).run(Box::pin(run));
                 let task = self.context.supervisor.spawn("event writer", run);
                 self.event_writers.push(task.abort_on_drop());
             }
@@ -261,9 +262,10 @@ impl NativeConnection {
         let buffers = self.session.buffers().clone();
         self.context.supervisor.spawn("read", async move {
             let Some(rows) = Box::pin(job.answer()).await else { return };
+            let sending = pin!(send_rows(&context, &connection, rows, &buffers));
             // A failure means that the connection ends, which its own task notices.
             tokio::select! {
-                _ = send_rows(&context, &connection, rows, &buffers) => {}
+                _ = context.turns(&buffers).run(sending) => {}
                 () = context.replication.quarantined() => {}
             }
         });

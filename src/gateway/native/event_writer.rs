@@ -61,9 +61,11 @@ fn spawn_bulk(
     let encoding = source.encoding();
     let buffers = source.buffers().clone();
     context.supervisor.spawn("bulk stream", async move {
+        let sending =
+            Box::pin(send_initial_values(&shared, &connection, *order, encoding, &buffers));
         // A failure means that the connection ends, which its own task notices.
         tokio::select! {
-            _ = send_initial_values(&shared, &connection, *order, encoding, &buffers) => {}
+            _ = shared.turns(&buffers).run(sending) => {}
             () = shared.replication.quarantined() => {}
         }
         drop(permit);

@@ -117,7 +117,10 @@ pub(super) async fn run(
         opened = Box::pin(open(&context, &asked)).await;
     }
     let served = match opened {
-        Ok(opened) => Box::pin(serve(&context, asked, opened, begun, parts)).await,
+        Ok(opened) => {
+            let turns = context.gateway.turns(opened.session.buffers());
+            turns.run(Box::pin(serve(&context, asked, opened, begun, parts))).await
+        }
         Err(refusal) => {
             metrics::session_refused(refusal.code.number());
             Err((begun, refusal.into()))
@@ -322,7 +325,11 @@ impl EventStream {
                         is_inside_event: Arc::clone(&self.is_inside_event),
                         buffers: self.session.buffers().clone(),
                     };
-                    let run = writer.run(source);
+                    let run = self
+                        .context
+                        .gateway
+                        .turns(&writer.buffers)
+                        .run(Box::pin(writer.run(source)));
                     self.writer = Some(self.context.gateway.supervisor.spawn("event writer", run));
                 }
                 // The browser comes again, to another node if there is a balancer.

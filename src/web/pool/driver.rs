@@ -33,6 +33,8 @@ use quorate_runtime::telemetry::metrics;
 
 /// A session ends when it has had no request for so long.
 const IDLE_TIME: Duration = Duration::from_secs(60);
+/// The longest time for which requests are taken in a row. Megabytes of values can wait, and each has to be checked.
+const TURN_TIME: Duration = Duration::from_millis(2);
 
 /// What the task of a session begins with.
 #[derive(Debug)]
@@ -158,6 +160,8 @@ struct Driver {
     used_at: Instant,
     /// The node is about to stop, and waits for its sessions to end.
     is_leaving: bool,
+    /// The last requests have taken [`TURN_TIME`].
+    should_yield: bool,
 }
 
 /// Opens a session and carries out what comes, until nothing has come for a while.
@@ -200,6 +204,7 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
                 rows,
                 used_at: now,
                 is_leaving: false,
+                should_yield: false,
             };
             let turns = context.turns(driver.session.buffers());
             turns.run(Box::pin(driver.serve(inbox, &mut requests, many_rows))).await;
@@ -251,6 +256,9 @@ impl Driver {
         let end = loop {
             if let Err(end) = self.respond() {
                 break end;
+            }
+            if std::mem::take(&mut self.should_yield) {
+                tokio::task::yield_now().await;
             }
             let is_idle = self.commands.len() == 0 && self.reads.is_empty();
             if is_idle && (!may_come || self.is_leaving) {
@@ -329,7 +337,8 @@ impl Driver {
                     self.handle(SessionEvent::Read { correlation, read })?;
                 }
             }
-            let is_held = self.session.held_until(self.used_at).is_some();
+            self.should_yield = self.context.clock.since(self.used_at) >= TURN_TIME;
+            let is_held = self.should_yield || self.session.held_until(self.used_at).is_some();
             next = if self.has_room() && !is_held { requests.try_recv().ok() } else { None };
         }
         self.session.submit(&mut self.responses);

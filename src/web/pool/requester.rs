@@ -132,7 +132,7 @@ impl Requester {
         Download::new(self.caller.admitted.get().map(|admitted| &admitted.buffers), body)
     }
 
-    /// The requester's share of the worker, for reading and parsing a body.
+    /// The requester's share of the worker, for the work on large bodies and answers.
     pub(crate) fn turns(&self) -> Turns {
         let admitted = self.caller.admitted.get();
         admitted.map(|it| self.context.gateway.turns(&it.buffers)).unwrap_or_default()

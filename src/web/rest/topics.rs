@@ -76,12 +76,15 @@ pub(super) async fn fetch(
     }
     let Page { rows, more, held, .. } = requester.fetch(&fetch).await?;
     let mut body = BytesMut::from(&b"{\"topics\":["[..]);
-    for (at, row) in rows.iter().enumerate() {
-        if at > 0 {
-            body.put_u8(b',');
+    let encode = || {
+        for (at, row) in rows.iter().enumerate() {
+            if at > 0 {
+                body.put_u8(b',');
+            }
+            put_row(&mut body, row, with_text);
         }
-        put_row(&mut body, row, with_text);
-    }
+    };
+    requester.turns().compute(encode).await;
     body.put_slice(if more { b"],\"more\":true}" } else { b"],\"more\":false}" });
     let next = rows.last().filter(|_| more).map(|last| {
         let link = format!("</v1/topics?{}>; rel=\"next\"", parameters.with("after", &last.path));
@@ -100,10 +103,13 @@ impl Pages {
             let mut lines = BytesMut::new();
             match pages.next().await? {
                 Ok(page) => {
-                    for row in &page.rows {
-                        put_row(&mut lines, row, pages.with_text);
-                        lines.put_u8(b'\n');
-                    }
+                    let encode = || {
+                        for row in &page.rows {
+                            put_row(&mut lines, row, pages.with_text);
+                            lines.put_u8(b'\n');
+                        }
+                    };
+                    pages.requester.turns().compute(encode).await;
                     pages.sent = page.held;
                 }
                 Err(problem) => {

@@ -243,6 +243,7 @@ impl SocketConnection {
             Response::Events(source) => {
                 let (sender, pieces) = mpsc::channel(1);
                 let run = event_writer::run(Arc::clone(&self.context), source, sender);
+                let run = self.context.turns(self.session.buffers()).run(Box::pin(run));
                 let task = self.context.supervisor.spawn("event writer", run);
                 self.events = Some(Events { pieces, _writer: task.abort_on_drop() });
             }

@@ -27,7 +27,7 @@ impl<'a> InitialPages<'a> {
         encoding: Encoding,
         buffers: &BufferAccount,
     ) -> Self {
-        let permit = BulkPermit::of(context);
+        let permit = BulkPermit::of(context, buffers);
         Self {
             order: Some(order),
             write_buffer: WriteBuffer::new(encoding).charged_to(buffers),

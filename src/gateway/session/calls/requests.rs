@@ -211,13 +211,14 @@ pub(crate) fn checked(answer: CallAnswer) -> CallAnswer {
 /// All connected sessions that a filter selects, evaluated in a separate thread.
 pub(crate) async fn recipients(
     context: &Arc<GatewayContext>,
+    principal: &Arc<str>,
     query: &RecipientsQuery,
     view: Machine,
 ) -> Result<Answer, Answer> {
     let invalid =
         |error: &dyn ToString| refused(ErrorCode::InvalidFilter, &error.to_string(), None);
     let filter = SessionFilter::parse(&query.filter).map_err(|error| invalid(&error))?;
-    let Ok(_turn) = context.permits.expensive_fetches.acquire().await else {
+    let Some(_turn) = context.permits.expensive_fetches.acquire(principal).await else {
         return Err(refused(ErrorCode::Draining, "the node stops", Some(RETRY_MS)));
     };
     let evaluated = context

@@ -5,9 +5,9 @@ use std::ops::Bound as RangeBound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::context::GatewayContext;
+use crate::context::fair_semaphore::{FairPermit, FairSemaphore};
 use crate::delivery::item::wire_specification;
 use crate::log::Log;
 use crate::session::request::translate::{self, InvalidRequest};
@@ -91,6 +91,7 @@ impl AllTopics {
 /// [`InvalidRequest`] names what is wrong with the request, or that too many large ones wait.
 pub(crate) async fn rows(
     context: &Arc<GatewayContext>,
+    principal: &Arc<str>,
     rights: &Arc<Rights>,
     tree: Option<Arc<SessionTree>>,
     fetch: &Fetch,
@@ -104,7 +105,7 @@ pub(crate) async fn rows(
         let short = request.clone().maximum_visits(INLINE_VISITS_MAX);
         let mut page = evaluate(&short, topics);
         if page.has_more && page.visits >= INLINE_VISITS_MAX {
-            let _turn = turn(context, &context.permits.fetches, view).await?;
+            let _turn = turn(context, &context.permits.fetches, principal, view).await?;
             let (request, topics) = (request.clone(), Arc::clone(topics));
             let evaluated =
                 context.supervisor.blocking("fetch", move || evaluate(&request, &topics));
@@ -112,7 +113,7 @@ pub(crate) async fn rows(
         }
         (request, page)
     } else {
-        let _turn = turn(context, &context.permits.expensive_fetches, view).await?;
+        let _turn = turn(context, &context.permits.expensive_fetches, principal, view).await?;
         let (fetch, rights, topics) = (fetch.clone(), Arc::clone(rights), Arc::clone(topics));
         let evaluated = context.supervisor.blocking_low_priority("fetch", move || {
             let request = request(&fetch)?.readable_by(&rights);
@@ -128,16 +129,18 @@ pub(crate) async fn rows(
 /// Waits for a permit to evaluate a large read. The read keeps `view` in memory meanwhile, so it may have to give way.
 pub(crate) async fn turn<'a>(
     context: &GatewayContext,
-    permits: &'a Semaphore,
+    permits: &'a FairSemaphore,
+    principal: &Arc<str>,
     view: &Machine,
-) -> Result<SemaphorePermit<'a>, InvalidRequest> {
-    if let Ok(permit) = permits.try_acquire() {
+) -> Result<FairPermit<'a>, InvalidRequest> {
+    let mut acquiring = std::pin::pin!(permits.acquire(principal));
+    if let Some(Some(permit)) = futures::future::poll_immediate(&mut acquiring).await {
         return Ok(permit);
     }
     let held = context.hold(Log::Cluster, view.clone());
     let permit = tokio::select! {
         biased;
-        permit = permits.acquire() => permit.ok(),
+        permit = acquiring => permit,
         () = held.released() => None,
     };
     let text = "too many large reads are pending; try again later";

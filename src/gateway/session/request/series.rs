@@ -22,6 +22,7 @@ const INLINE_EVENTS_MAX: usize = 2_000;
 /// The refusal.
 pub(super) async fn page(
     context: &Arc<GatewayContext>,
+    principal: &Arc<str>,
     read: &TimeSeriesRead,
     at: &TopicPath,
     view: &Machine,
@@ -46,7 +47,7 @@ pub(super) async fn page(
         evaluate(&series)
     } else {
         let stopped = || refused(ErrorCode::Overloaded, "reads are stopped", None);
-        let turn = super::fetch::turn(context, &context.permits.fetches, view).await;
+        let turn = super::fetch::turn(context, &context.permits.fetches, principal, view).await;
         let _turn = turn.map_err(|refusal| refused(refusal.code, &refusal.text, None))?;
         let evaluated = context.supervisor.blocking("time series", move || evaluate(&series));
         evaluated.await.map_err(|_| stopped())?

@@ -133,9 +133,11 @@ where
 {
     let retry_ms = Some(refusal::RETRY_MS);
     let stopped = || refused(ErrorCode::Overloaded, "the node stops", retry_ms);
-    let turn = tokio::time::timeout(patience, context.permits.expensive_fetches.acquire()).await;
+    let turn =
+        tokio::time::timeout(patience, context.permits.expensive_fetches.acquire_for_operator())
+            .await;
     let late = |_| refused(ErrorCode::Deadline, "other expensive reads took too long", retry_ms);
-    let _turn = turn.map_err(late)?.map_err(|_| stopped())?;
+    let _turn = turn.map_err(late)?.ok_or_else(stopped)?;
     let found = context.supervisor.blocking_low_priority("topic views", looking).await;
     found.map_err(|_| stopped())
 }

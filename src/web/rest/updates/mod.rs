@@ -132,7 +132,7 @@ pub(super) async fn apply(
     let mut lines =
         Lines::of(unread::request_body(body), account, timeout).counted_as(requester.upload());
     // Read before the answer begins: a client may wait for "100 Continue".
-    let first = lines.next().await;
+    let first = requester.turns().run(Box::pin(lines.next())).await;
     let (answers, parts) = mpsc::channel(PARTS_MAX);
     let supervisor = requester.context().gateway.supervisor.clone();
     supervisor.spawn("web updates", async move {

@@ -29,7 +29,7 @@ pub(super) async fn sizes(
 ) -> Result<Answer, Answer> {
     let below = below.map(TopicPath::parse).transpose();
     let below = below.map_err(|error| refused(ErrorCode::InvalidPath, &error.to_string(), None))?;
-    let _turn = turn(context, &context.permits.expensive_fetches, &view)
+    let _turn = turn(context, &context.permits.expensive_fetches, &reader.principal, &view)
         .await
         .map_err(|invalid| refused(invalid.code, &invalid.text, Some(RETRY_MS)))?;
     let rights = Arc::clone(&reader.rights);

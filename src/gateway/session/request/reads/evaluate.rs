@@ -90,7 +90,9 @@ fn dispatch<'a>(
         Query::Lock(wait) => locks::wait(context, session, wait, left).map(Ok).boxed(),
         Query::Locks(after) => now(Ok(locks::page(&view, after.as_deref()))),
         Query::Handlers(after) => now(Ok(sessions::handlers(&view, after.as_ref()))),
-        Query::Recipients(query) => requests::recipients(context, query, view).boxed(),
+        Query::Recipients(query) => {
+            requests::recipients(context, &reader.principal, query, view).boxed()
+        }
         Query::Request(asked) => now(Err(requests::refuse_sessionless(asked))),
 
         Query::SetAnonymous(allow) => set_anonymous(context, reader, *allow, level, left).boxed(),

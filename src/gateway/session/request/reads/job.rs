@@ -103,7 +103,11 @@ impl ReadJob {
 /// About the size of rows as JSON, in which a control character takes six bytes, and base64 a third more.
 fn json_bytes(rows: &[Row]) -> usize {
     let texts = rows.iter().filter_map(|row| std::str::from_utf8(row.value.as_ref()?).ok());
-    let escaped = texts.flat_map(str::bytes).filter(|byte| *byte < b' ').count();
+    // Sums of single bytes compile to vector instructions.
+    let in_chunk =
+        |chunk: &[u8]| chunk.iter().fold(0u8, |sum, byte| sum.wrapping_add(u8::from(*byte < b' ')));
+    let escaped: usize =
+        texts.flat_map(|text| text.as_bytes().chunks(128)).map(in_chunk).map(usize::from).sum();
     rows_bytes(rows) / 3 * 4 + 5 * escaped
 }
 

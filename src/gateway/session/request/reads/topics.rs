@@ -19,7 +19,7 @@ pub(super) async fn fetch(
     view: Machine,
 ) -> Result<Answer, Answer> {
     let tree = tree_of(context, reader, &view)?;
-    let rows = fetch::rows(context, &reader.rights, tree, read, &view).await;
+    let rows = fetch::rows(context, &reader.principal, &reader.rights, tree, read, &view).await;
     rows.map_err(|invalid| refused(invalid.code, &invalid.text, None))
 }
 
@@ -41,7 +41,7 @@ pub(super) async fn time_series(
     view: Machine,
 ) -> Result<Answer, Answer> {
     let path = topic_path(context, reader, &view, &read.path)?;
-    series::page(context, read, &path, &view).await
+    series::page(context, &reader.principal, read, &path, &view).await
 }
 
 /// The tree in which the reader sees topics; `None` for the topic tree.
