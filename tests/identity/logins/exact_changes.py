@@ -49,6 +49,9 @@ class Backend:
                 await self.control(change={"add_roles" if self.is_guest else "remove_roles": ["GUEST"]})
             case "rule":
                 self.open_to_guests(room)
+            case "tree":
+                rows = [{"filter": "all", "target": f"elsewhere/{room}"}]
+                await self.admin.command({"put_branch_mapping": {"branch": "other", "rows": rows}})
             case "select":
                 self.selected.add(room)
                 await self.control(select={"scope": "", "selector": f"?rooms/{room}//", "select": True})
@@ -135,9 +138,9 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
         for seed in range(8):
             await self.check(seed, ["list"] * 24 + ["select"] * (seed % 2 * 5), is_away=True)
 
-    async def test_lists_roles_and_rules_of_a_slow_client(self) -> None:
+    async def test_lists_roles_rules_and_trees_of_a_slow_client(self) -> None:
         for seed in range(8):
-            others = ["rule", "select"] * (seed % 2 * 4)
+            others = ["rule", "select", "tree"] * (seed % 2 * 4)
             await self.check(seed, ["list"] * 16 + ["role"] * 7 + others, is_away=False)
 
     async def test_a_message_right_after_the_first_selection_by_a_backend(self) -> None:
