@@ -1,5 +1,6 @@
 //! Turns requests of clients into commands: every text is parsed into a domain type here, once.
 
+mod client_command;
 pub(crate) mod idempotency;
 pub(crate) mod transaction;
 
@@ -7,45 +8,31 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::constraint::constraint;
-use super::sessions::kind_of;
-use crate::metrics::definitions;
+use self::client_command::domain_command;
 use crate::session::request_window::{Note, Selected};
 use quorate_domain::command::step::Step;
 use quorate_domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, CommandError, ControlSessions, EditEvent, Listen,
-    OpenStream, OpenTopic, PrependEvents, PublishMessage, PutBranchMapping, PutRemote, PutView,
-    Refused, RegisterHandler, ReleaseLock, RemoveCollector, RemoveRemote, RemoveTopics, RemoveView,
-    RequestKey, Select, SessionControl, SetByPath, SetTopic, SetWill, Subscribe, TopicAction,
-    Unlisten, UnregisterHandler, Update, UpdateWith,
+    OpenStream, PutBranchMapping, Refused, RemoveTopics, RequestKey, Select, SessionControl,
+    SetByPath, SetTopic, Subscribe, Update, UpdateWith,
 };
 use quorate_domain::constraint::Constraint;
 use quorate_domain::limits;
 use quorate_domain::machine::cost::{check_compiling, compiling_work, policies_work};
-use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Rejection;
 use quorate_domain::security::authorizer::Denied;
 use quorate_domain::selector::Selector;
 use quorate_domain::selector::compiling::{Prices, selector_work, specification_work};
-use quorate_domain::session::locks::{LockScope, WRITER};
-use quorate_domain::session::profile::ProfileChange;
-use quorate_domain::session::wills::Will;
+use quorate_domain::session::locks::WRITER;
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::{Specification, TopicType};
-use quorate_domain::topic::tree::remotes::RemoteDefinition;
-use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_domain::topic::value;
 use quorate_domain::topic::value::TypedValue;
 use quorate_domain::trees::BranchMapping;
-use quorate_domain::views::ViewSpecification;
 use quorate_domain::work::Work;
-use quorate_protocol::command::{
-    ClientCommand, LockScope as WireScope, SessionChange, SessionControl as WireControl, WireWill,
-};
-use quorate_protocol::read::remotes::WireRemote;
-use quorate_protocol::read::session_trees::MappingRow;
+use quorate_protocol::command::{ClientCommand, SessionControl as WireControl};
 use quorate_protocol::server_message::Reply;
 use quorate_protocol::topic::{WireSpecification, WireValue};
 use quorate_protocol::{DecodeError, ErrorCode};
@@ -353,193 +340,6 @@ fn headers(pairs: &BTreeMap<String, String>) -> Result<Headers, InvalidRequest> 
     Headers::new(pairs).map_err(|error| InvalidRequest::new(ErrorCode::IncompatibleValue, error))
 }
 
-fn domain_command(asked: ClientCommand) -> Result<Command, InvalidRequest> {
-    Ok(match asked {
-        ClientCommand::AddTopic { path: text, specification } => {
-            let specification = self::specification(&specification)?;
-            Command::AddTopic(AddTopic { path: path(&text)?, specification })
-        }
-        ClientCommand::OpenTopic { path: text } => {
-            Command::OpenTopic(OpenTopic { path: path(&text)? })
-        }
-        ClientCommand::SetTopic { path: text, specification, constraint: nodes, value } => {
-            Command::SetTopic(SetTopic {
-                path: path(&text)?,
-                specification: specification.as_ref().map(self::specification).transpose()?,
-                constraint: constraint(&nodes)?,
-                value: typed_value(value)?,
-            })
-        }
-        ClientCommand::OpenStream { path: text, specification, constraint: nodes, value } => {
-            Command::OpenStream(OpenStream {
-                path: path(&text)?,
-                specification: specification.as_ref().map(self::specification).transpose()?,
-                constraint: constraint(&nodes)?,
-                value: value.map(typed_value).transpose()?,
-            })
-        }
-        ClientCommand::Transact { steps } => Command::Transact(transaction::parse(&steps)?),
-        ClientCommand::Publish { path: text, value, headers: pairs } => {
-            Command::PublishMessage(PublishMessage {
-                update: SetByPath { path: path(&text)?, value: typed_value(value)? },
-                options: UpdateOptions { always: true, transient: true, headers: headers(&pairs)? },
-                number: None,
-                is_will: false,
-                topic: TopicAction::Keep,
-            })
-        }
-        ClientCommand::Once { .. } => return Err(idempotency::misplaced()),
-        ClientCommand::RemoveTopics { selector: text, from } => {
-            Command::RemoveTopics(RemoveTopics {
-                selector: selector(&text)?.to_string(),
-                from: from.as_deref().map(path).transpose()?,
-            })
-        }
-        ClientCommand::Select { scope, selector: text, select } => {
-            check_scope(&scope)?;
-            Command::Select(Select { scope, selector: selector(&text)?.to_string(), select })
-        }
-        ClientCommand::Listen { listener, selector: text, select } => {
-            Command::Listen(Listen { listener, selector: selector(&text)?.to_string(), select })
-        }
-        ClientCommand::Unlisten { listener } => Command::Unlisten(Unlisten { listener }),
-        ClientCommand::ControlSessions { sessions, control } => {
-            let sessions = sessions.into_iter().collect();
-            Command::ControlSessions(ControlSessions { sessions, control: control_of(control)? })
-        }
-        ClientCommand::AcquireLock { name, scope, wait } => {
-            Command::AcquireLock(AcquireLock { name: path(&name)?, scope: scope_of(scope), wait })
-        }
-        ClientCommand::SetWill { will: None } => Command::SetWill(SetWill { will: None }),
-        ClientCommand::SetWill { will: Some(WireWill { path: text, value: wire, delay_ms }) } => {
-            let will = Will {
-                path: path(&text)?,
-                value: typed_value(wire)?,
-                delay_ms,
-                options: UpdateOptions::default(),
-                removes_topic: false,
-            };
-            Command::SetWill(SetWill { will: Some(will) })
-        }
-        ClientCommand::RegisterHandler { purpose, path: text, properties } => {
-            let kind = kind_of(purpose);
-            Command::RegisterHandler(RegisterHandler { kind, path: path(&text)?, properties })
-        }
-        ClientCommand::UnregisterHandler { purpose, path: text } => {
-            let kind = kind_of(purpose);
-            Command::UnregisterHandler(UnregisterHandler { kind, path: path(&text)? })
-        }
-        ClientCommand::AppendEvent { path: text, value, timestamp_ms } => {
-            let value = typed_value(value)?;
-            Command::AppendEvent(AppendEvent { path: path(&text)?, value, timestamp_ms })
-        }
-        ClientCommand::PrependEvents { path: text, events } => {
-            let events =
-                events.into_iter().map(|(time, value)| typed_value(value).map(|it| (time, it)));
-            Command::PrependEvents(PrependEvents {
-                path: path(&text)?,
-                events: events.collect::<Result<_, _>>()?,
-            })
-        }
-        ClientCommand::EditEvent { path: text, original, value } => {
-            let value = typed_value(value)?;
-            Command::EditEvent(EditEvent { path: path(&text)?, original, value })
-        }
-        ClientCommand::ReleaseLock { name, request } => {
-            Command::ReleaseLock(ReleaseLock { name: path(&name)?, request })
-        }
-        ClientCommand::PutView { name, specification } => {
-            check_view(&name, &specification)?;
-            Command::PutView(PutView { name, specification })
-        }
-        ClientCommand::RemoveView { name } => Command::RemoveView(RemoveView { name }),
-        ClientCommand::PutCollector { name, collector } => {
-            Command::PutCollector(definitions::put(name, collector)?)
-        }
-        ClientCommand::RemoveCollector { name } => {
-            Command::RemoveCollector(RemoveCollector { name })
-        }
-        ClientCommand::PutBranchMapping { branch, rows } => {
-            let branch = path(&branch)?;
-            let row = |row: MappingRow| Ok((row.filter, path(&row.target)?));
-            let rows = rows.into_iter().map(row).collect::<Result<Vec<_>, InvalidRequest>>()?;
-            Command::PutBranchMapping(PutBranchMapping { branch, rows })
-        }
-        ClientCommand::PutRemote(remote) => {
-            Command::PutRemote(PutRemote { definition: remote_definition(remote)? })
-        }
-        ClientCommand::RemoveRemote { name } => {
-            Command::RemoveRemote(RemoveRemote { name, from: None })
-        }
-    })
-}
-
-fn remote_definition(wire: WireRemote) -> Result<RemoteDefinition, InvalidRequest> {
-    let WireRemote { name, addresses, selector, branch, principal, credentials } = wire;
-    let addresses = addresses.iter().map(|address| NodeAddress::parse(address));
-    let addresses = addresses
-        .collect::<Result<_, _>>()
-        .map_err(|error| InvalidRequest::new(ErrorCode::InvalidRemote, error))?;
-    let branch = path(&branch)?;
-    let definition = RemoteDefinition { name, addresses, selector, branch, principal, credentials };
-    definition.check().map_err(|error| InvalidRequest::new(ErrorCode::InvalidRemote, error))?;
-    Ok(definition)
-}
-
-fn check_view(name: &str, specification: &str) -> Result<(), InvalidRequest> {
-    if name.is_empty() || name.len() > limits::VIEW_NAME_BYTES_MAX {
-        let text =
-            format!("the name of a view must have 1 to {} bytes", limits::VIEW_NAME_BYTES_MAX);
-        return Err(InvalidRequest::new(ErrorCode::InvalidView, text));
-    }
-    let parsed = ViewSpecification::parse(specification);
-    parsed.map(drop).map_err(|error| InvalidRequest::new(ErrorCode::InvalidView, error))
-}
-
-fn check_scope(scope: &str) -> Result<(), InvalidRequest> {
-    if scope.len() > limits::SCOPE_BYTES_MAX || scope.starts_with('$') {
-        let text = format!(
-            "a scope can have at most {} bytes and must not begin with $",
-            limits::SCOPE_BYTES_MAX
-        );
-        return Err(InvalidRequest::new(ErrorCode::InvalidScope, text));
-    }
-    Ok(())
-}
-
-fn scope_of(scope: WireScope) -> LockScope {
-    match scope {
-        WireScope::Connection => LockScope::Connection,
-        WireScope::Session => LockScope::Session,
-    }
-}
-
-fn control_of(control: WireControl) -> Result<SessionControl, InvalidRequest> {
-    let SessionChange { set, remove, add_roles, remove_roles } = match control {
-        WireControl::Close => return Ok(SessionControl::Close),
-        WireControl::Select { scope: None, select: true, .. } => {
-            let text = "specify the scope in which to select the topics";
-            return Err(InvalidRequest::new(ErrorCode::InvalidScope, text));
-        }
-        WireControl::Select { scope, selector, select } => {
-            if let Some(scope) = &scope {
-                check_scope(scope)?;
-            }
-            let selector = self::selector(&selector)?.to_string();
-            return Ok(SessionControl::Select { scope, selector, select });
-        }
-        WireControl::Change(change) => change,
-    };
-    let change = ProfileChange {
-        set,
-        remove: remove.into_iter().collect(),
-        add_roles: add_roles.into_iter().collect(),
-        remove_roles: remove_roles.into_iter().collect(),
-    };
-    change.check().map_err(|error| InvalidRequest::new(ErrorCode::InvalidSessionChange, error))?;
-    Ok(SessionControl::Change(change))
-}
-
 fn undecodable(error: &CommandError) -> InvalidRequest {
     InvalidRequest::new(crate::session::refusal::code(error.rejection()), error)
 }
@@ -594,7 +394,7 @@ mod tests {
             let set = SetTopic {
                 path: path("a").unwrap(),
                 specification: None,
-                constraint: super::constraint(&constraint).unwrap(),
+                constraint: crate::session::request::constraint::constraint(&constraint).unwrap(),
                 value,
             };
             assert_eq!(simplified(Command::SetTopic(set)).is_update(), is_update);
