@@ -338,6 +338,11 @@ impl GatewayContext {
         rights.entitlement(view.configuration().security().store(), principal)
     }
 
+    /// The recorded size of the state can be a second old. Clients that were admitted by it alone would be disconnected again.
+    pub(super) fn present_state_bytes(&self) -> u64 {
+        self.reader_budget().state_bytes().max(self.replication.shared_view().state_bytes())
+    }
+
     /// Counts a connection. One that `replaces` another connection to this node is always admitted.
     ///
     /// # Errors
@@ -350,7 +355,7 @@ impl GatewayContext {
         replaces: bool,
     ) -> Result<ConnectionSlot, OpenRefused> {
         let entitlement = self.entitlement(principal, roles);
-        let state_bytes = self.reader_budget().state_bytes();
+        let state_bytes = self.present_state_bytes();
         self.admission.take(principal, entitlement, kind, replaces, state_bytes).map_err(
             |exceeded| {
                 metrics::limit_exceeded(exceeded.limit);

@@ -32,7 +32,7 @@ impl MemoryClaim {
     pub fn resize(&mut self, bytes: usize) -> Result<(), Exceeded> {
         let bytes = (bytes / STEP_BYTES * STEP_BYTES) as u64;
         if bytes != self.bytes {
-            let state_bytes = self.context.reader_budget().state_bytes();
+            let state_bytes = self.context.present_state_bytes();
             self.context
                 .admission
                 .resize(&self.holder, self.bytes, bytes, state_bytes)
