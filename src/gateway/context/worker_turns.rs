@@ -23,8 +23,8 @@ use quorate_runtime::supervisor::Supervisor;
 
 /// Ending a round costs some microseconds, which is little beside this.
 const SLICE_MIN: Duration = Duration::from_millis(1);
-/// A round wakes this many of a user's tasks, beyond twice the number that is expected to fit into the slice.
-const SPARE_TASKS: usize = 8;
+/// A round wakes at least this many of a user's tasks, because some of them may have ended.
+const WOKEN_MIN: usize = 8;
 
 /// The rounds of one worker.
 #[derive(Debug)]
@@ -191,7 +191,7 @@ impl Round {
         for usage in self.users.values_mut() {
             let fitting = (slice * usage.polls).as_nanos() / usage.used.as_nanos().max(1);
             let first = std::iter::from_fn(|| usage.waiting.pop_first());
-            for (ticket, waker) in first.take(2 * fitting as usize + SPARE_TASKS) {
+            for (ticket, waker) in first.take(WOKEN_MIN.max(fitting as usize + 1)) {
                 usage.called = Some(ticket);
                 called.push(waker);
             }
@@ -225,7 +225,7 @@ mod tests {
         for number in 0..900 {
             assert_eq!(offer(&mut round, "greedy", &mut greedy, 5_000), [number % 300]);
             assert_eq!(offer(&mut round, "bob", &mut [None; 3], 10), [0, 1, 2]);
-            assert_eq!(round.end(Duration::from_micros(5_030)).len(), SPARE_TASKS);
+            assert_eq!(round.end(Duration::from_micros(5_030)).len(), WOKEN_MIN);
         }
     }
 
@@ -238,6 +238,13 @@ mod tests {
             polls
         });
         assert_eq!(polls, [100, 3_000, 3_000]);
+    }
+
+    #[test]
+    fn a_round_wakes_few_tasks_that_have_to_queue_again() {
+        let mut round = Round::default();
+        assert_eq!(offer(&mut round, "fleet", &mut [None; 2_000], 50).len(), 20);
+        assert_eq!(round.end(SLICE_MIN).len(), 21);
     }
 
     #[test]
