@@ -106,3 +106,33 @@ impl Vanished {
             || topic.added <= *until && covers(first) && withheld.is_none_or(|it| covers(&it.0))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::{Specification, TopicType};
+
+    #[test]
+    fn only_topics_that_exist_together_count_towards_the_limit() {
+        let at = |entry| Position::end_of_command(Index::new(entry, 0));
+        let topic = |id| TopicInfo {
+            id: TopicId(id),
+            path: TopicPath::parse("a").unwrap(),
+            specification: Arc::new(Specification::plain(TopicType::String)),
+            added: Index::new(2, 0),
+            derivation: 0,
+            owner_needs_permission: false,
+        };
+        let mut known = Vanished::new(HeldState::empty(), &Arc::default(), Index::new(1, 0), None);
+        for id in 0..=TOPICS_MAX as u64 {
+            assert!(!known.is_full());
+            assert!(known.introduce(&topic(id), Channel::Subscription, at(2)));
+        }
+        known.begin_read(at(2));
+        assert!(known.is_full());
+        assert!(known.remove(&topic(0), Channel::Subscription, at(3)));
+        known.begin_read(at(3));
+        assert!(!known.is_full());
+    }
+}
