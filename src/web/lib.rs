@@ -194,16 +194,18 @@ fn http_hello(client: &str, credentials: Credentials, heartbeat: Duration) -> He
 }
 
 /// Opens a session on behalf of HTTP requests. That counts as a handshake, and is given up when the node stops.
+/// When `left` completes, the client gives up its place in the queue of handshakes.
 async fn open_session(
     gateway: &Arc<GatewayContext>,
     client: ClientAddress,
     hello: Hello,
     encoding: Encoding,
     kind: ConnectionKind,
+    left: impl Future<Output = ()>,
 ) -> Result<Opened, OpenRefused> {
     let network = client.network;
     let opening = |front, deadline| open::open(gateway, client, &hello, front, deadline);
-    open_in_turn(gateway, network, encoding, kind, opening).await
+    open_in_turn(gateway, network, encoding, kind, left, opening).await
 }
 
 /// As [`open_session`], by a function that is given the front and the deadline.
@@ -212,11 +214,16 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
     network: Option<IpAddr>,
     encoding: Encoding,
     kind: ConnectionKind,
+    left: impl Future<Output = ()>,
     open: impl FnOnce(Front, Instant) -> F,
 ) -> Result<Opened, OpenRefused> {
     let opening = async {
         let timeout = gateway.limits.handshake_timeout;
-        let permit = gateway.permits.handshakes.take_in_turn(network, timeout).await;
+        let permit = tokio::select! {
+            biased;
+            () = left => None,
+            permit = gateway.permits.handshakes.take_in_turn(network, timeout) => permit,
+        };
         let _permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
         })?;

@@ -411,6 +411,17 @@ async fn one_that_does_not_take_its_answer_gives_its_place_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hellos_from_one_address_wait_for_their_turn() {
+    let node =
+        Node::start_with(GatewayLimits { handshakes_max: 1, ..GatewayLimits::default() }).await;
+    node.client().await.close().await;
+    let (mut first, mut second) = (Raw::connect(&node).await, Raw::connect(&node).await);
+    let hello = node.hello();
+    let (first, second) = tokio::join!(first.welcome(&hello), second.welcome(&hello));
+    assert_ne!(first.session, second.session);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_takes_no_more_sessions_than_it_may() {
     let limits = LimitSettings { connections: 2, ..LimitSettings::default() }.into();
     let node = Node::start_with(limits).await;

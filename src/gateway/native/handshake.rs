@@ -9,6 +9,7 @@ use crate::context::admission::ConnectionKind;
 use crate::native::encode::encoding_for;
 use crate::native::sessionless_read;
 use crate::session::inbox::Inbox;
+use crate::session::network_permits::HELLO_PATIENCE;
 use crate::session::open::{self, ClientAddress, Front, Opened};
 use crate::session::refusal::OpenRefused;
 use crate::session::service::Session;
@@ -69,7 +70,8 @@ pub(crate) async fn open(
         }
     };
     // Taken only now, so that a client which sends nothing has none.
-    let permit = context.permits.handshakes.take(connection.network());
+    let permit =
+        context.permits.handshakes.take_in_turn(connection.network(), HELLO_PATIENCE).await;
     let client = ClientAddress {
         remote: connection.remote(),
         network: connection.network(),

@@ -15,6 +15,8 @@ use quorate_runtime::rate_limit::NetworkQueues;
 const SHARE: usize = 8;
 /// Clients of one network that wait for a permit.
 const QUEUED_PER_NETWORK_MAX: usize = 4_096;
+/// How long a client waits that tries again by itself. After this time, the libraries turn to another node.
+pub const HELLO_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The permits.
 #[derive(Debug)]
@@ -51,7 +53,7 @@ impl NetworkPermits {
 
     /// A permit for a client from this network, if there is one. `None` as network: an address that many
     /// clients share, which has no separate limit.
-    pub fn take(self: &Arc<Self>, network: Option<IpAddr>) -> Option<NetworkPermit> {
+    fn take(self: &Arc<Self>, network: Option<IpAddr>) -> Option<NetworkPermit> {
         let mut taken = self.taken();
         let free = self.max.saturating_sub(taken.total);
         let own = network.map_or(0, |network| taken.by_network.get(&network).copied().unwrap_or(0));
@@ -66,8 +68,7 @@ impl NetworkPermits {
         Some(NetworkPermit { network_permits: Arc::clone(self), network })
     }
 
-    /// As [`take`](Self::take), for clients whose libraries do not repeat a refused request. Waits behind the earlier
-    /// clients of the network, for `patience` at most. Cancel-safe.
+    /// Waits for a permit behind the earlier clients of the network, for `patience` at most. Cancel-safe.
     pub async fn take_in_turn(
         self: &Arc<Self>,
         network: Option<IpAddr>,

@@ -92,7 +92,7 @@ pub(super) async fn run(
     begun: Begun,
     parts: mpsc::Sender<Bytes>,
 ) {
-    let mut opened = Box::pin(open(&context, &asked)).await;
+    let mut opened = Box::pin(open(&context, &asked, &parts)).await;
     let position = asked.from.filter(|from| from.lineage.is_some()).map(|from| from.position);
     let continued = match &opened {
         Ok(opened) => Ok(continues(&opened.welcome).then(|| opened.session.id())),
@@ -114,7 +114,7 @@ pub(super) async fn run(
         asked.from = None;
         // There is room for the first part.
         let _ = parts.try_send(Bytes::from_static(reset));
-        opened = Box::pin(open(&context, &asked)).await;
+        opened = Box::pin(open(&context, &asked, &parts)).await;
     }
     let served = match opened {
         Ok(opened) => {
@@ -150,7 +150,11 @@ fn reads_others(
         || ListsMark::of(&view, session) != asked.lists
 }
 
-async fn open(context: &Arc<WebContext>, asked: &Asked) -> Result<Opened, OpenRefused> {
+async fn open(
+    context: &Arc<WebContext>,
+    asked: &Asked,
+    parts: &mpsc::Sender<Bytes>,
+) -> Result<Opened, OpenRefused> {
     // A page has what its last stream sent. It starts over if other topics are at its paths until it selects them.
     let is_page = asked.from.is_some_and(|from| from.lineage.is_some());
     let hello = Hello {
@@ -165,6 +169,7 @@ async fn open(context: &Arc<WebContext>, asked: &Asked) -> Result<Opened, OpenRe
             hello,
             RECORDS,
             ConnectionKind::EventStream,
+            parts.closed(),
         )
         .await;
     };
@@ -174,6 +179,7 @@ async fn open(context: &Arc<WebContext>, asked: &Asked) -> Result<Opened, OpenRe
         asked.client.network,
         RECORDS,
         ConnectionKind::EventStream,
+        parts.closed(),
         opening,
     )
     .await

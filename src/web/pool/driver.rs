@@ -1,6 +1,6 @@
 //! Drives one session of the pool: opens it, numbers its commands, and answers the requests that wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -154,6 +154,8 @@ struct Driver {
     responses: Vec<Response>,
     commands: Commands<Waiting>,
     reads: BTreeMap<u64, Answer<Page>>,
+    /// The reads whose reply is still on its way. A reply counts as a read of the session, even if its rows have overtaken it.
+    unreplied: BTreeSet<u64>,
     next_read: u64,
     /// For rows that do not fit into a reply.
     rows: mpsc::Sender<RowsOrder>,
@@ -175,6 +177,7 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
         hello,
         NATIVE,
         ConnectionKind::PooledSession,
+        std::future::pending(),
     ))
     .await
     {
@@ -200,6 +203,7 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
                 responses: Vec::new(),
                 commands: Commands::after(welcome.last_request),
                 reads: BTreeMap::new(),
+                unreplied: BTreeSet::new(),
                 next_read: 1,
                 rows,
                 used_at: now,
@@ -312,7 +316,8 @@ impl Driver {
     /// Another request may be taken: as many commands and reads as a client may have unanswered.
     fn has_room(&self) -> bool {
         let in_flight_max = self.context.limits.configured.session_in_flight as usize;
-        self.commands.len() < in_flight_max && self.reads.len() < READS_MAX
+        let overtaken = self.unreplied.iter().filter(|it| !self.reads.contains_key(it)).count();
+        self.commands.len() < in_flight_max && self.reads.len() + overtaken < READS_MAX
     }
 
     /// Takes a request and those that have come after it.
@@ -333,6 +338,7 @@ impl Driver {
                     let correlation = self.next_read;
                     self.next_read += 1;
                     self.reads.insert(correlation, answer);
+                    self.unreplied.insert(correlation);
                     let read = Ok(*read);
                     self.handle(SessionEvent::Read { correlation, read })?;
                 }
@@ -446,6 +452,7 @@ impl Driver {
     }
 
     fn read(&mut self, correlation: u64, reply: ReadReply) {
+        self.unreplied.remove(&correlation);
         let Some(outcome) = outcome_of(reply) else { return };
         if let Some(answer) = self.reads.remove(&correlation) {
             give(answer, outcome);

@@ -7,6 +7,7 @@ use crate::credentials::ticket_calls;
 use crate::encode::{JSON, JSON_WITH_DELTAS};
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
 use quorate_gateway::context::admission::ConnectionKind;
+use quorate_gateway::session::network_permits::HELLO_PATIENCE;
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::tcp::ABANDONED_AFTER;
@@ -38,7 +39,9 @@ pub(super) async fn open(
         () = stop.stopped() => return Err(stopping()),
     };
     // Taken only now, so that a client which sends nothing has none.
-    let Some(_permit) = context.permits.handshakes.take(client.network) else {
+    let Some(_permit) =
+        context.permits.handshakes.take_in_turn(client.network, HELLO_PATIENCE).await
+    else {
         let text = "too many handshakes are in progress";
         return Err(OpenRefused::new(ErrorCode::Overloaded, text));
     };
