@@ -131,7 +131,9 @@ impl Reauthenticate {
         }
         let before = session.profile().clone();
         let roles: Vec<String> = self.roles.iter().cloned().collect();
-        let profile = before.reauthenticated(self.principal.clone(), roles, &self.properties);
+        let lists = configuration.security().store().list_properties();
+        let profile =
+            before.reauthenticated(self.principal.clone(), roles, &self.properties, &lists);
         // The session now belongs to whoever has shown these credentials.
         let remove = [PRINCIPAL_REMOVED.to_owned()].into();
         let unmarked = profile.changed(&ProfileChange { remove, ..ProfileChange::default() });
@@ -139,7 +141,7 @@ impl Reauthenticate {
         if *before == profile {
             return Ok(Outcome::Done);
         }
-        profile.check_limits(&configuration.security().store().list_properties(), |_| true)?;
+        profile.check_limits(&lists, |_| true)?;
         sessions.reauthenticate(self.session, profile)?;
         follow_binding(self.session, &before, sessions, configuration);
         withdraw(&[self.session].into(), topics, sessions, configuration, effects);

@@ -18,7 +18,7 @@ use crate::session::lists::check_list;
 /// Estimated memory of a role or a property without its text, in bytes.
 const TEXT_BYTES: usize = 64;
 /// The fixed properties.
-pub const FIXED: [&str; 19] = [
+pub const FIXED: [&str; 20] = [
     "$SessionId",
     "$Principal",
     "$Roles",
@@ -30,6 +30,7 @@ pub const FIXED: [&str; 19] = [
     EXPIRY_TIME,
     SIGNING_KEY,
     GRANTED,
+    ASSIGNED,
     CONFLATION,
     EVENTS_PER_SECOND,
     "$Country",
@@ -44,8 +45,8 @@ const CHANGEABLE: [&str; 6] =
     ["$Country", "$Language", "$Latitude", "$Longitude", CONFLATION, EVENTS_PER_SECOND];
 
 /// Those that do not count for the limit of properties: members of the first versions do not add them.
-const BY_THE_CLUSTER: [&str; 6] =
-    [START_TIME, CLIENT_ADDRESS, EXPIRY_TIME, SIGNING_KEY, GRANTED, PRINCIPAL_REMOVED];
+const BY_THE_CLUSTER: [&str; 7] =
+    [START_TIME, CLIENT_ADDRESS, EXPIRY_TIME, SIGNING_KEY, GRANTED, ASSIGNED, PRINCIPAL_REMOVED];
 
 /// The property with the address from which the session was opened.
 pub const CLIENT_ADDRESS: &str = "$ClientIP";
@@ -59,6 +60,8 @@ pub const SIGNING_KEY: &str = "$SigningKey";
 /// The property with the keys of those that the session's credentials have given it, separated by spaces. Other credentials
 /// take them away. It is set from [`FeatureLevel::CORRECTIONS`](crate::node::feature_level::FeatureLevel) on.
 pub const GRANTED: &str = "$Granted";
+/// The property with the keys of the granted lists that only a controller has set. Renewed credentials do not take them away.
+pub const ASSIGNED: &str = "$Assigned";
 
 /// What a session was opened with, and the changes of its roles and properties since.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,23 +178,33 @@ impl Profile {
     }
 
     /// The profile after new credentials have been shown: another principal, other roles, and these properties in place of
-    /// those that the former credentials gave.
+    /// those that the former credentials gave. The same principal keeps the assigned `lists` that the new credentials do not have.
     pub(crate) fn reauthenticated(
         &self,
         principal: String,
         roles: Vec<String>,
         given: &BTreeMap<String, String>,
+        lists: &BTreeSet<&str>,
     ) -> Self {
+        let assigned = self.properties.get(ASSIGNED).filter(|_| principal == self.principal);
+        let kept = assigned.into_iter().flat_map(|keys| keys.split(' '));
+        let kept = kept.filter(|key| lists.contains(key) && !given.contains_key(*key));
+        let set = kept.filter_map(|key| Some((key.to_owned(), self.properties.get(key)?.clone())));
+        let kept = ProfileChange { set: set.collect(), ..ProfileChange::default() };
         let mut properties = self.properties.clone();
         let former = properties.remove(GRANTED).unwrap_or_default();
         // A client may have chosen a property without a name.
         let former = former.split(' ').filter(|key| !key.is_empty());
-        for key in former.chain([EXPIRY_TIME, SIGNING_KEY]) {
+        for key in former.chain([EXPIRY_TIME, SIGNING_KEY, ASSIGNED]) {
             properties.remove(key);
         }
         properties.extend(given.clone());
         properties.insert("$Principal".to_owned(), principal.clone());
-        Self { principal, roles, properties, ..self.clone() }.sealed()
+        let renewed = Self { principal, roles, properties, ..self.clone() }.sealed();
+        match kept.set.is_empty() {
+            true => renewed,
+            false => renewed.changed_granting(&kept, lists).unwrap_or(renewed),
+        }
     }
 
     /// When the session was opened, in milliseconds since 1970; zero if an older version opened it.
@@ -238,10 +251,12 @@ impl Profile {
         if new.peek().is_none() {
             return self.changed(change);
         }
-        let keys: Vec<&str> =
-            self.properties.get(GRANTED).into_iter().chain(new).map(String::as_str).collect();
         let mut granting = change.clone();
-        granting.set.insert(GRANTED.to_owned(), keys.join(" "));
+        for property in [GRANTED, ASSIGNED] {
+            let keys = self.properties.get(property).into_iter().chain(new.clone());
+            let keys: Vec<&str> = keys.map(String::as_str).collect();
+            granting.set.insert(property.to_owned(), keys.join(" "));
+        }
         self.changed(&granting)
     }
 
@@ -260,7 +275,10 @@ impl Profile {
         self.roles.iter().try_for_each(|role| Limit::RoleNameBytes.check(role.len()))?;
         let counted = self.properties.keys().filter(|key| !BY_THE_CLUSTER.contains(&key.as_str()));
         Limit::Properties.check(counted.count())?;
-        for (key, value) in self.properties.iter().filter(|(key, _)| *key != GRANTED && is_new(key))
+        for (key, value) in self
+            .properties
+            .iter()
+            .filter(|(key, _)| ![GRANTED, ASSIGNED].contains(&key.as_str()) && is_new(key))
         {
             if lists.contains(key.as_str()) && self.is_granted(key) {
                 check_list(key, value)?;

@@ -156,3 +156,23 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
                 await self.admin.send({"n": self.admin.commands, "command": command})
             await self.admin.publish(f"inbox/{number}", b"end")
             self.assertEqual((await catch_up(page))[0], ["message"])
+
+    async def test_a_list_from_a_backend_outlasts_a_renewed_token_but_not_another_user_or_a_claim(self) -> None:
+        page = await self.page("ann")
+        control = {"sessions": [page.welcome["session"]], "control": {"change": {"set": {"Rooms": '["a"]'}}}}
+
+        async def granted_rooms_of(user: str) -> str | None:
+            for query in ({"reauthenticate": {"token": self.cluster.secret(user)}}, "session_info"):
+                await page.send({"r": 1, "read": {"query": query}})
+                while "r" not in (line := await page.read()):
+                    pass
+                self.assertNotIn("refused", line["reply"]["answer"])
+            properties = line["reply"]["answer"]["session_info"]["properties"]
+            self.assertEqual("Rooms" in properties, "Rooms" in properties.get("$Granted", ""))
+            return properties.get("Rooms")
+
+        await self.admin.command({"control_sessions": control})
+        self.assertEqual([await granted_rooms_of(it) for it in ("ann", "ann", "bob")], ['["a"]', '["a"]', None])
+        await self.admin.command({"control_sessions": control})
+        self.cluster.apply('map issuer "app" claim "/rooms" to list "Rooms"')
+        self.assertEqual(await granted_rooms_of("bob"), "[]")
