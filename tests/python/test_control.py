@@ -180,6 +180,15 @@ class Control(ClusterCase):
             await self.other.reauthenticate(principal="eve", password="right")
         await serving
 
+    async def test_overlapping_changes_apply_in_the_order_of_their_calls(self) -> None:
+        change, other = self.client.change_sessions, self.other.session_id
+        filters = [f"$SessionId is '{other}'", "has (", f"$SessionId is '{other}'"]
+        calls = [change(filter=it, properties={"turn": str(n)}) for n, it in enumerate(filters)]
+        counts = await asyncio.gather(*calls, change(other, properties={"turn": "last"}), return_exceptions=True)
+        self.assertIsInstance(counts.pop(1), quorate.QuorateError)
+        self.assertEqual(counts, [1, 1, 1])
+        self.assertEqual([it.id for it in await self.client.sessions("turn is 'last'")], [other])
+
     async def test_sessions_are_watched_and_controlled_through_a_failover(self) -> None:
         async def following(events: quorate.Stream[quorate.SessionEvent]) -> tuple[str, str]:
             while (event := await anext(events)).kind in ("disconnected", "reconnected", "failed_over"):

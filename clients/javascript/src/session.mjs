@@ -6,7 +6,7 @@ import { Login } from './connection/login.mjs';
 import { nodeWebSocket } from './connection/node_socket.mjs';
 import { vetted } from './options.mjs';
 import { Authenticator } from './services/authentication.mjs';
-import { controlSessions, infoOf, listSessions, watchSessions } from './services/control.mjs';
+import { SessionControl, infoOf, listSessions, watchSessions } from './services/control.mjs';
 import { Locks } from './services/locks.mjs';
 import { sendRequest, sendRequests } from './services/requests.mjs';
 import { fetchTopics, readHistory } from './topics/queries.mjs';
@@ -18,6 +18,7 @@ const CONNECT_MS = 15_000;
 
 export class Session extends EventTarget {
   #channel;
+  #control = new SessionControl();
   #writer;
   #locks;
   /** @type {Renewal | undefined} */
@@ -239,7 +240,7 @@ export class Session extends EventTarget {
 
   /** @type {Api.Session['closeSessions']} */
   closeSessions(sessions) {
-    return controlSessions(this.#channel, sessions, 'close');
+    return this.#control.apply(this.#channel, sessions, 'close');
   }
 
   /** @type {Api.Session['changeSessions']} */
@@ -247,19 +248,19 @@ export class Session extends EventTarget {
     const { set, remove, addRoles, removeRoles } = vetted('changeSessions', options);
     const texts = Object.entries(set ?? {}).map(([key, value]) => [key, Array.isArray(value) ? JSON.stringify(value) : value]);
     const change = { set: set && Object.fromEntries(texts), remove, add_roles: addRoles, remove_roles: removeRoles };
-    return controlSessions(this.#channel, sessions, { change });
+    return this.#control.apply(this.#channel, sessions, { change });
   }
 
   /** @type {Api.Session['selectFor']} */
   selectFor(sessions, selector, options = {}) {
     const { scope = '' } = vetted('selectFor', options);
-    return controlSessions(this.#channel, sessions, { select: { scope, selector, select: true } });
+    return this.#control.apply(this.#channel, sessions, { select: { scope, selector, select: true } });
   }
 
   /** @type {Api.Session['deselectFor']} */
   deselectFor(sessions, selector, options = {}) {
     const { scope = '' } = vetted('selectFor', options);
-    return controlSessions(this.#channel, sessions, { select: { scope, selector, select: false } });
+    return this.#control.apply(this.#channel, sessions, { select: { scope, selector, select: false } });
   }
 
   /** @type {Api.Session['read']} */

@@ -199,3 +199,12 @@ test('a client that is confined to an odd branch subscribes and unsubscribes the
   off();
   await until(() => isUnsubscribed);
 });
+
+test('overlapping changes of sessions apply in the order of their calls', async (t) => {
+  const [control, other] = [await open(t), await open(t)];
+  const filter = `$SessionId is "${other.id}"`;
+  const targets = [{ filter }, { filter: 'has (' }, { filter }, other.id];
+  const outcomes = await Promise.allSettled(targets.map((target, turn) => control.changeSessions(target, { set: { Turn: `${turn}` } })));
+  assert.deepEqual(outcomes.map(({ value }) => value), [1, undefined, 1, 1]);
+  assert.equal((await control.sessions(filter))[0].properties.Turn, '3');
+});

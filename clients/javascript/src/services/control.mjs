@@ -5,6 +5,8 @@ import { QuorateError } from '../errors.mjs';
 import { indexOf, rank } from '../positions.mjs';
 
 const SESSIONS_PER_COMMAND = 1_000;
+// A larger command may be refused as too expensive and be sent again, so later calls wait for its answer.
+const PIPELINED_SESSIONS_MAX = 16;
 const CHANGES = ['opened', 'disconnected', 'reconnected', 'failed_over', 'closed'];
 
 /** @param {Wire.SessionInfo} info @returns {Api.SessionInfo} */
@@ -60,15 +62,40 @@ export async function* watchSessions(channel, filter = 'all', { signal } = {}) {
   }
 }
 
-/** How many sessions were changed. @param {Own.Channel} channel @param {Api.Sessions} target @param {unknown} control */
-export async function controlSessions({ reads, commands, id: own }, target, control) {
-  let rest = typeof target === 'string' ? [target] : target;
-  if (!Array.isArray(rest)) {
+/** Changes sessions in the order of the calls, although the searches for these sessions end in any order. */
+export class SessionControl {
+  /** The calls that later calls wait for. @type {{ filter?: string, begin: () => void }[]} */
+  #turns = [];
+
+  /** Returns how many sessions were changed. @param {Own.Channel} channel @param {Api.Sessions} target @param {unknown} control */
+  async apply(channel, target, control) {
+    const chosen = typeof target === 'string' ? [target] : target;
     // A missing filter would match every session.
-    if (typeof rest?.filter !== 'string') throw new TypeError('pass a session identifier, a list of them, or { filter }');
-    const { sessions } = await listSessions(reads, rest.filter, 'linearizable');
-    rest = sessions.map(({ id }) => id).filter((id) => id !== own);
+    if (!Array.isArray(chosen) && typeof chosen?.filter !== 'string') throw new TypeError('pass a session identifier, a list of them, or { filter }');
+    const turn = { filter: Array.isArray(chosen) ? undefined : chosen.filter, begin: () => {} };
+    const begun = new Promise((resolve) => void (turn.begin = () => resolve(undefined)));
+    this.#turns.push(turn);
+    try {
+      let ids = Array.isArray(chosen) ? [...chosen] : [];
+      if (turn.filter !== undefined) {
+        // This search must not miss a new session that an earlier search finds.
+        if (this.#turns.find(({ filter }) => filter === turn.filter) !== turn) await begun;
+        const { sessions } = await listSessions(channel.reads, turn.filter, 'linearizable');
+        ids = sessions.map(({ id }) => id).filter((id) => id !== channel.id);
+      }
+      if (this.#turns[0] !== turn) await begun;
+      const changing = controlInPages(channel, ids, control);
+      return ids.length > PIPELINED_SESSIONS_MAX ? await changing : changing;
+    } finally {
+      this.#turns.splice(this.#turns.indexOf(turn), 1);
+      this.#turns[0]?.begin();
+    }
   }
+}
+
+/** @param {Own.Channel} channel @param {string[]} ids @param {unknown} control */
+async function controlInPages({ commands }, ids, control) {
+  let rest = ids;
   let count = 0;
   for (let size = SESSIONS_PER_COMMAND; rest.length > 0; ) {
     const sessions = rest.slice(0, size);

@@ -10,6 +10,7 @@ from .._protocol.encoding import Json
 from .._protocol.renewal import Renewal
 from .._protocol.session import Session
 from .._values import ReadLevel
+from .control_order import ControlOrder
 
 Reader = Callable[[Json], Awaitable[Any]]
 
@@ -19,6 +20,7 @@ class Base:
         self._session, self._login, self._timeout = session, login, timeout
         self._write_timeout = write_timeout
         self._subscriptions: dict[Session, Login] = {}
+        self._controls = ControlOrder()
         # The locks that a task holds or waits for. Each future is done when its task has given the lock up.
         self._claims: dict[str, asyncio.Future[Json]] = {}
 

@@ -14,6 +14,8 @@ from .._values import QuorateError, SessionEvent, SessionInfo
 from .base import Base, texts
 
 PAGE_SESSIONS_MAX = 1000
+# A larger command may be refused as too expensive and be sent again, so later calls wait for its answer.
+PIPELINED_SESSIONS_MAX = 16
 TOO_EXPENSIVE = 321
 LAST_SESSION = 2**64
 END_OF_ENTRY = (2**16 - 1, 2**32 - 1)
@@ -62,12 +64,26 @@ class Sessions(Base):
         return await self._control(ids, filter, {"select": {"scope": scope, "selector": selector, "select": False}})
 
     async def _control(self, ids: Sequence[str], filter: str | None, control: Json | str) -> int:
-        if filter is not None:
-            if ids:
-                raise ValueError("pass session IDs or a filter, but not both")
-            found = await self.sessions(filter)
-            own = {session.id for session in (self._session, *self._subscriptions)}
-            ids = [session.id for session in found if session.id not in own]
+        if filter is not None and ids:
+            raise ValueError("pass session IDs or a filter, but not both")
+        is_repeated = filter is not None and self._controls.has(filter)
+        turn = self._controls.enter(filter)
+        try:
+            if is_repeated:
+                # This search must not miss a new session that the earlier search finds.
+                await turn.wait()
+            if filter is not None:
+                found = await self.sessions(filter)
+                own = {session.id for session in (self._session, *self._subscriptions)}
+                ids = [session.id for session in found if session.id not in own]
+            await turn.wait()
+            if len(ids) <= PIPELINED_SESSIONS_MAX:
+                self._controls.leave(turn)
+            return await self._control_in_pages(ids, control)
+        finally:
+            self._controls.leave(turn)
+
+    async def _control_in_pages(self, ids: Sequence[str], control: Json | str) -> int:
         count, start, size = 0, 0, PAGE_SESSIONS_MAX
         while page := ids[start : start + size]:
             try:
