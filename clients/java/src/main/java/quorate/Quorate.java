@@ -14,7 +14,6 @@ import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 import quorate.protocol.Addresses;
-import quorate.protocol.Dialer;
 import quorate.protocol.Failures;
 import quorate.protocol.Identity;
 import quorate.protocol.Json;
@@ -162,10 +161,9 @@ public final class Quorate {
             throw new IllegalArgumentException(
                     "TLS is configured, but an address is not encrypted: begin each with https://");
         }
-        var threads = new Threads();
+        var threads = new Threads(tls);
         var settings = new Settings(
                 threads,
-                new Dialer(threads, tls),
                 new Addresses(urls),
                 Map.copyOf(hello),
                 Map.copyOf(properties),

@@ -29,10 +29,12 @@ public final class SessionControl {
     }
 
     private final Channel channel;
+    private final String filter;
     private final Supplier<CompletableFuture<List<String>>> chosen;
 
-    SessionControl(Channel channel, Supplier<CompletableFuture<List<String>>> chosen) {
+    SessionControl(Channel channel, String filter, Supplier<CompletableFuture<List<String>>> chosen) {
         this.channel = channel;
+        this.filter = filter;
         this.chosen = chosen;
     }
 
@@ -79,7 +81,8 @@ public final class SessionControl {
     }
 
     private CompletableFuture<Integer> control(Object control) {
-        return Result.of(channel.threads, chosen.get().thenCompose(ids -> inPages(ids, control, PAGE_SESSIONS_MAX)));
+        return Result.of(
+                channel.threads, channel.controls.run(filter, chosen, ids -> inPages(ids, control, PAGE_SESSIONS_MAX)));
     }
 
     private CompletableFuture<Integer> inPages(List<String> ids, Object control, int sizeMax) {

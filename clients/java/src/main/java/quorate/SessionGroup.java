@@ -36,10 +36,7 @@ final class SessionGroup {
         stopped = session.ended
                 .handle((closed, error) -> closeSubscriptions(error))
                 .thenCompose(all -> all)
-                .thenRun(() -> settings.threads().onLoop(() -> {
-                    settings.dialer().stop();
-                    settings.threads().stop();
-                }));
+                .thenRun(() -> settings.threads().onLoop(settings.threads()::stop));
     }
 
     /**

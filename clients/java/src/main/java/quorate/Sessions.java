@@ -36,13 +36,13 @@ public final class Sessions {
     /** Chooses sessions by their IDs. */
     public SessionControl byId(String... ids) {
         List<String> chosen = List.of(ids);
-        return new SessionControl(channel, () -> completedFuture(chosen));
+        return new SessionControl(channel, "", () -> completedFuture(chosen));
     }
 
     /** Chooses the sessions that match a filter at the time of each call, except for this client's sessions. */
     public SessionControl byFilter(String filter) {
         return new SessionControl(
-                channel, () -> SessionList.read(channel, filter).thenApply(found -> {
+                channel, filter, () -> SessionList.read(channel, filter).thenApply(found -> {
                     Set<String> own = group.sessionIds();
                     return found.sessions().stream()
                             .map(SessionInfo::id)

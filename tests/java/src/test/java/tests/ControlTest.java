@@ -44,6 +44,21 @@ class ControlTest extends ClusterCase {
     }
 
     @Test
+    void overlappingChangesApplyInTheOrderOfTheirCalls() {
+        var sessions = open(admin()).sessions();
+        String id = open(admin().property("Turn", "")).sessionId();
+        var invalid = sessions.byFilter("has (").close();
+        var first = sessions.byFilter("has Turn").setProperties(Map.of("Turn", "first"));
+        for (int number = 0; number < 5_000; number++) {
+            sessions.byId(id).setProperties(Map.of("Turn", "later"));
+        }
+        sessions.byId(id).setProperties(Map.of("Turn", "last")).join();
+        assertEquals(1, first.join());
+        assertEquals(1, sessions.list("Turn is 'last'").join().size());
+        failure(QuorateException.class, invalid);
+    }
+
+    @Test
     void sessionsAreChangedByIdAndByFilter() throws Exception {
         Client control = open(admin().property("Desk", "7"));
         Client other = open(admin().property("Desk", "7"));

@@ -67,8 +67,10 @@ class FailoverTest extends ClusterCase {
             fleet.put(device, values(device, ">fleet/" + device.sessionId()));
         }
         kill(fleet.keySet().iterator().next().node());
-        fleet.keySet()
-                .forEach(device -> device.set("fleet/" + device.sessionId(), device.sessionId(), WriteOption.add()));
+        var writes = fleet.keySet().stream()
+                .map(device -> device.set("fleet/" + device.sessionId(), device.sessionId(), WriteOption.add()))
+                .toList();
+        writes.forEach(CompletableFuture::join);
         for (var device : fleet.entrySet()) {
             assertEquals(device.getKey().sessionId(), next(device.getValue()).asString());
         }

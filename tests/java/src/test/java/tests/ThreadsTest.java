@@ -48,6 +48,22 @@ class ThreadsTest extends ClusterCase {
     }
 
     @Test
+    void clientsShareThreadsButEndSeparately() throws Exception {
+        int cores = Runtime.getRuntime().availableProcessors();
+        var clients =
+                IntStream.range(0, 2 * cores).mapToObj(number -> open(admin())).toList();
+        assertEquals(
+                cores,
+                clientThreads().stream().filter("quorate-protocol"::equals).count());
+        var feeds = clients.stream().map(client -> values(client, ">shared")).toList();
+        clients.subList(0, cores).forEach(Client::close);
+        clients.get(cores).set("shared", 1, WriteOption.add()).join();
+        for (var feed : feeds.subList(cores, 2 * cores)) {
+            assertEquals(Value.of(1), next(feed));
+        }
+    }
+
+    @Test
     void callbacksMayWaitForEachOtherAndClose() {
         Client client = open(admin());
         var last = new CompletableFuture<Boolean>();

@@ -42,6 +42,7 @@ public final class Channel {
     public final Session session;
     public final Threads threads;
     public final Duration timeout;
+    public final ControlOrder controls;
 
     private final Semaphore longPolls = new Semaphore(LONG_POLLS_MAX);
     private final AtomicLong pendingBytes = new AtomicLong();
@@ -50,6 +51,7 @@ public final class Channel {
         this.session = session;
         threads = session.threads();
         timeout = session.settings.timeout();
+        controls = new ControlOrder(threads);
     }
 
     /** Sends a command, which is applied at most once, after the commands of earlier calls. */

@@ -7,19 +7,20 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 
 /** Opens WebSockets with the JDK's HTTP client, and ends that client's thread. */
-public final class Dialer {
+final class Dialer {
     static final long ATTEMPT_MS = 5_000;
 
-    private final Threads threads;
+    private final Executor workers;
     private final HttpClient http;
-    private final List<Thread> selectors;
+    final List<Thread> selectors;
 
-    public Dialer(Threads threads, @Nullable SSLContext tls) {
-        this.threads = threads;
+    Dialer(Executor workers, @Nullable SSLContext tls) {
+        this.workers = workers;
         // With a thread pool, the JDK loses the end of a connection if it directly follows a message.
         var builder = HttpClient.newBuilder().executor(Runnable::run);
         http = (tls == null ? builder : builder.sslContext(tls)).build();
@@ -30,11 +31,10 @@ public final class Dialer {
         selectors = Arrays.stream(all, 0, Thread.enumerate(all))
                 .filter(thread -> thread.getName().equals(name))
                 .toList();
-        selectors.forEach(threads::adopt);
     }
 
     /** Ends the HTTP client. */
-    public void stop() {
+    void stop() {
         try {
             HttpClient.class.getMethod("shutdownNow").invoke(http);
         } catch (ReflectiveOperationException beforeJava21) {
@@ -46,6 +46,7 @@ public final class Dialer {
     CompletableFuture<WebSocket> dial(URI url, WebSocket.Listener listener) {
         var builder =
                 http.newWebSocketBuilder().subprotocols("quorate.json.1").connectTimeout(Duration.ofMillis(ATTEMPT_MS));
-        return threads.blocking(() -> builder.buildAsync(url, listener)).thenCompose(socket -> socket);
+        return CompletableFuture.supplyAsync(() -> builder.buildAsync(url, listener), workers)
+                .thenCompose(socket -> socket);
     }
 }

@@ -25,7 +25,6 @@ public final class Login {
 
     private static final long PAUSE_MS_MIN = 50;
     private static final long PAUSE_MS_MAX = 5_000;
-    private static final long CHECK_MS = 250;
     private static final long SOURCE_MS_MIN = 2_000;
 
     public final Channel channel;
@@ -183,7 +182,7 @@ public final class Login {
             int generation = session.generation();
             inTurn(() -> replaceToken(generation));
         }
-        threads.after(CHECK_MS, this::watchToken);
+        threads.onNextTick(this::watchToken);
     }
 
     private void replaceToken(int generation) {

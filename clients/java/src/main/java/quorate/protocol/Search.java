@@ -123,7 +123,7 @@ final class Search {
         newest = link;
         attempts.put(link.url, link);
         link.onChange = () -> changed(link);
-        link.open(settings.dialer());
+        link.open(settings.threads().pools.dialer);
         schedule(lastServing == null ? STAGGER_MS : jittered(RESUME_STAGGER_MS), this::dialNext);
     }
 

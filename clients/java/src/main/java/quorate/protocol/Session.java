@@ -78,7 +78,7 @@ public final class Session {
         this.settings = settings;
         search = new Search(this, settings);
         events = new EventFlow(this, inbox);
-        settings.threads().after(Liveness.TICK_MS, this::tick);
+        settings.threads().onNextTick(this::tick);
     }
 
     public Threads threads() {
@@ -365,7 +365,7 @@ public final class Session {
         if (ended.isDone()) {
             return;
         }
-        threads().after(Liveness.TICK_MS, this::tick);
+        threads().onNextTick(this::tick);
         outbox.expire(Threads.now());
         leaveIfDone();
         if (link == null || isLeaving || search.isGreeting()) {

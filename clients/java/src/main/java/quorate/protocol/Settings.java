@@ -6,7 +6,6 @@ import java.util.Map;
 /** What the sessions of a client share. {@code hello} has the fields that the program has chosen. */
 public record Settings(
         Threads threads,
-        Dialer dialer,
         Addresses addresses,
         Map<String, Object> hello,
         Map<String, String> properties,

@@ -3,38 +3,42 @@ package quorate.protocol;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import java.lang.System.Logger.Level;
+import java.util.HashSet;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.RejectedExecutionException;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
+import javax.net.ssl.SSLContext;
+import org.jspecify.annotations.Nullable;
 
-/** The threads of one client: a loop that owns the state of its sessions, and workers for code that may block. */
+/** Runs the tasks of one client: on a loop that owns the state of its sessions, or on workers if they may block. */
 public final class Threads {
     /** The logger of the library. */
     public static final System.Logger LOG = System.getLogger("quorate");
 
     private static final long STOP_MS = 2_000;
 
-    private final Set<Thread> started = ConcurrentHashMap.newKeySet();
-    private final ScheduledThreadPoolExecutor loop =
-            new ScheduledThreadPoolExecutor(1, task -> thread(task, "protocol", false));
-    private final ExecutorService workers = Executors.newCachedThreadPool(task -> thread(task, "worker", true));
+    final ThreadPools pools;
+
+    private final @Nullable ClassLoader loader = Thread.currentThread().getContextClassLoader();
+    /** The workers that are running a task of this client. Its monitor also guards {@code unfinished}. */
+    private final Set<Thread> running = new HashSet<>();
+
+    private int unfinished;
+    private volatile boolean isStopped;
     private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
     private final AtomicBoolean isScheduled = new AtomicBoolean();
+    private final Queue<Runnable> ticking = new ConcurrentLinkedQueue<>();
+    private final AtomicBoolean isTickScheduled = new AtomicBoolean();
     final Completions completions = new Completions(this);
 
-    public Threads() {
-        loop.setRemoveOnCancelPolicy(true);
-        loop.setExecuteExistingDelayedTasksAfterShutdownPolicy(false);
+    public Threads(@Nullable SSLContext tls) {
+        pools = ThreadPools.acquire(tls);
     }
 
     /** Runs tasks in order. After the stop, the caller runs them, so that late calls fail instead of waiting. */
@@ -43,7 +47,7 @@ public final class Threads {
         if (!isScheduled.get() && isScheduled.compareAndSet(false, true)) {
             after(0, this::drain);
         }
-        if (loop.isShutdown() && !Thread.holdsLock(this)) {
+        if (isStopped && !Thread.holdsLock(this)) {
             drain();
         }
     }
@@ -51,10 +55,12 @@ public final class Threads {
     /** Runs a task on the loop later, unless the client has stopped by then. */
     public Future<?> after(long milliseconds, Runnable task) {
         try {
-            return loop.schedule(
+            return pools.loop.schedule(
                     () -> {
-                        exclusively(task);
-                        if (loop.isShutdown()) {
+                        if (!isStopped) {
+                            exclusively(task);
+                        }
+                        if (isStopped) {
                             drain();
                         }
                     },
@@ -65,13 +71,42 @@ public final class Threads {
         }
     }
 
+    /**
+     * Runs a task at the next tick. All sessions share one timer, because waking the loop costs more than their checks.
+     */
+    void onNextTick(Runnable task) {
+        ticking.add(task);
+        if (isTickScheduled.compareAndSet(false, true)) {
+            after(Liveness.TICK_MS, () -> {
+                isTickScheduled.set(false);
+                for (int left = ticking.size(); left > 0; left--) {
+                    exclusively(ticking.remove());
+                }
+            });
+        }
+    }
+
     /** Runs a task that may block. */
     public void onWorker(Runnable task) {
-        try {
-            workers.execute(task);
-        } catch (RejectedExecutionException stopped) {
-            thread(task, "worker", true).start();
+        synchronized (running) {
+            unfinished++;
         }
+        pools.execute(() -> {
+            Thread worker = Thread.currentThread();
+            worker.setContextClassLoader(loader);
+            synchronized (running) {
+                running.add(worker);
+            }
+            try {
+                task.run();
+            } finally {
+                synchronized (running) {
+                    running.remove(worker);
+                    unfinished--;
+                    running.notifyAll();
+                }
+            }
+        });
     }
 
     /** Computes a result with code that may block. */
@@ -79,25 +114,27 @@ public final class Threads {
         return CompletableFuture.supplyAsync(work, this::onWorker);
     }
 
-    /** Lets each thread end after its present work. */
+    /** Ends the timers, and gives up the threads. */
     public void stop() {
-        loop.shutdown();
-        workers.shutdown();
+        pools.release();
+        synchronized (running) {
+            isStopped = true;
+            running.notifyAll();
+        }
     }
 
-    /** Waits for the end of the threads. Callbacks that are still running after two seconds are interrupted. */
+    /** Waits for the end of the tasks. Callbacks that are still running after two seconds are interrupted. */
     public void awaitEnd() throws InterruptedException {
-        for (int round = 0; round < 2 && !started.contains(Thread.currentThread()); round++) {
-            long deadline = now() + STOP_MS;
-            // A thread can start another one just before it ends.
-            while (!started.isEmpty() && now() < deadline) {
-                for (Thread thread : started) {
-                    thread.join(Math.max(1, deadline - now()));
+        synchronized (running) {
+            for (int round = 0; round < 2 && !running.contains(Thread.currentThread()); round++) {
+                long deadline = now() + STOP_MS;
+                while ((!isStopped || unfinished > 0) && now() < deadline) {
+                    running.wait(Math.max(1, deadline - now()));
                 }
-                forgetEnded();
+                running.forEach(Thread::interrupt);
             }
-            started.forEach(Thread::interrupt);
         }
+        pools.awaitEnd(now() + STOP_MS);
     }
 
     /** Returns a monotonic time in milliseconds. */
@@ -105,20 +142,11 @@ public final class Threads {
         return System.nanoTime() / 1_000_000;
     }
 
-    void adopt(Thread thread) {
-        started.add(thread);
-        forgetEnded();
-    }
-
-    private void forgetEnded() {
-        started.removeIf(thread -> thread.getState() == Thread.State.TERMINATED && !thread.isAlive());
-    }
-
     /** Later tasks wait for the next turn, so that a busy caller cannot starve the timers. */
     private synchronized void drain() {
         isScheduled.set(false);
         Runnable task;
-        for (int left = tasks.size(); (left > 0 || loop.isShutdown()) && (task = tasks.poll()) != null; left--) {
+        for (int left = tasks.size(); (left > 0 || isStopped) && (task = tasks.poll()) != null; left--) {
             exclusively(task);
         }
     }
@@ -129,12 +157,5 @@ public final class Threads {
         } catch (RuntimeException | Error error) {
             LOG.log(Level.ERROR, "a task of the Quorate client has failed", error);
         }
-    }
-
-    private Thread thread(Runnable task, String role, boolean isDaemon) {
-        var thread = new Thread(task, "quorate-" + role);
-        thread.setDaemon(isDaemon);
-        adopt(thread);
-        return thread;
     }
 }
