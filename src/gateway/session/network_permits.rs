@@ -53,7 +53,7 @@ impl NetworkPermits {
 
     /// A permit for a client from this network, if there is one. `None` as network: an address that many
     /// clients share, which has no separate limit.
-    fn take(self: &Arc<Self>, network: Option<IpAddr>) -> Option<NetworkPermit> {
+    pub fn take(self: &Arc<Self>, network: Option<IpAddr>) -> Option<NetworkPermit> {
         let mut taken = self.taken();
         let free = self.max.saturating_sub(taken.total);
         let own = network.map_or(0, |network| taken.by_network.get(&network).copied().unwrap_or(0));
