@@ -27,7 +27,6 @@ import quorate.QuorateException;
 import quorate.protocol.Addresses;
 import quorate.protocol.Answer;
 import quorate.protocol.Delivery;
-import quorate.protocol.Dialer;
 import quorate.protocol.Identity;
 import quorate.protocol.Inbox;
 import quorate.protocol.Json;
@@ -66,10 +65,9 @@ class ConversationsTest extends ClusterCase {
     void converse(Path file) throws Exception {
         String text = Files.readString(file);
         List.of("n1", "n2").forEach(name -> nodes.put(name, new FakeNode(text.contains("connects quickly"))));
-        var threads = new Threads();
+        var threads = new Threads(null);
         var settings = new Settings(
                 threads,
-                new Dialer(threads, null),
                 new Addresses(List.of(Addresses.parse(nodes.get("n1").url()))),
                 Map.of(),
                 Map.of(),
@@ -78,7 +76,7 @@ class ConversationsTest extends ClusterCase {
                 false);
         login = new Login(
                 new Session(settings, text.contains("program subscribes") ? inbox : null), Identity.anonymous());
-        opened.addAll(List.of(settings.dialer()::stop, threads::stop, nodes.get("n1")::stop, nodes.get("n2")::stop));
+        opened.addAll(List.of(threads::stop, nodes.get("n1")::stop, nodes.get("n2")::stop));
         for (String line : text.lines()
                 .filter(line -> !line.isEmpty() && !line.startsWith("#"))
                 .toList()) {
