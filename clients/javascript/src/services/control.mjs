@@ -3,6 +3,7 @@
 import { WAIT_MS } from '../connection/reads.mjs';
 import { QuorateError } from '../errors.mjs';
 import { indexOf, rank } from '../positions.mjs';
+import { within } from '../time.mjs';
 
 const SESSIONS_PER_COMMAND = 1_000;
 // A larger command may be refused as too expensive and be sent again, so later calls wait for its answer.
@@ -73,13 +74,14 @@ export class SessionControl {
     // A missing filter would match every session.
     if (!Array.isArray(chosen) && typeof chosen?.filter !== 'string') throw new TypeError('pass a session identifier, a list of them, or { filter }');
     const turn = { filter: Array.isArray(chosen) ? undefined : chosen.filter, begin: () => {} };
-    const begun = new Promise((resolve) => void (turn.begin = () => resolve(undefined)));
+    const begun = new Promise((resolve) => void (turn.begin = () => resolve(true)));
     this.#turns.push(turn);
     try {
       let ids = Array.isArray(chosen) ? [...chosen] : [];
       if (turn.filter !== undefined) {
         // This search must not miss a new session that an earlier search finds.
-        if (this.#turns.find(({ filter }) => filter === turn.filter) !== turn) await begun;
+        const isRepeated = this.#turns.find(({ filter }) => filter === turn.filter) !== turn;
+        if (isRepeated && !(await within(channel.reads.timeout, begun))) throw new QuorateError(506);
         const { sessions } = await listSessions(channel.reads, turn.filter, 'linearizable');
         ids = sessions.map(({ id }) => id).filter((id) => id !== channel.id);
       }

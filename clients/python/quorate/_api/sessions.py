@@ -71,7 +71,10 @@ class Sessions(Base):
         try:
             if is_repeated:
                 # This search must not miss a new session that the earlier search finds.
-                await turn.wait()
+                try:
+                    await asyncio.wait_for(turn.wait(), self._timeout)
+                except TimeoutError:
+                    raise QuorateError("an earlier change has no answer, so this one was not sent (506)", 506) from None
             if filter is not None:
                 found = await self.sessions(filter)
                 own = {session.id for session in (self._session, *self._subscriptions)}

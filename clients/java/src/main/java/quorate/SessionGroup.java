@@ -86,6 +86,7 @@ final class SessionGroup {
     }
 
     void close() {
+        main.channel.controls.sent().join();
         main.channel.session.close(null);
         stopped.join();
         try {

@@ -59,6 +59,15 @@ class ControlTest extends ClusterCase {
     }
 
     @Test
+    void closeWaitsForAChangeByFilter() {
+        open(admin().property("Closing", "no"));
+        Client control = open(admin());
+        var changed = control.sessions().byFilter("has Closing").setProperties(Map.of("Closing", "yes"));
+        control.close();
+        assertEquals(1, changed.join());
+    }
+
+    @Test
     void sessionsAreChangedByIdAndByFilter() throws Exception {
         Client control = open(admin().property("Desk", "7"));
         Client other = open(admin().property("Desk", "7"));

@@ -51,7 +51,7 @@ public final class Channel {
         this.session = session;
         threads = session.threads();
         timeout = session.settings.timeout();
-        controls = new ControlOrder(threads);
+        controls = new ControlOrder(this);
     }
 
     /** Sends a command, which is applied at most once, after the commands of earlier calls. */

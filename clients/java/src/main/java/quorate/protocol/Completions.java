@@ -43,6 +43,8 @@ final class Completions {
         threads.onWorker(() -> {
             for (Runnable next = take(own); next != null; next = take(own)) {
                 next.run();
+                // An interrupt is meant for one callback.
+                Thread.interrupted();
             }
         });
     }

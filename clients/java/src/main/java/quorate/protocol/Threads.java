@@ -126,12 +126,14 @@ public final class Threads {
     /** Waits for the end of the tasks. Callbacks that are still running after two seconds are interrupted. */
     public void awaitEnd() throws InterruptedException {
         synchronized (running) {
-            for (int round = 0; round < 2 && !running.contains(Thread.currentThread()); round++) {
+            Thread caller = Thread.currentThread();
+            int own = running.contains(caller) ? 1 : 0;
+            for (int round = 0; round < 2; round++) {
                 long deadline = now() + STOP_MS;
-                while ((!isStopped || unfinished > 0) && now() < deadline) {
+                while ((!isStopped || unfinished > own) && now() < deadline) {
                     running.wait(Math.max(1, deadline - now()));
                 }
-                running.forEach(Thread::interrupt);
+                running.stream().filter(worker -> !worker.equals(caller)).forEach(Thread::interrupt);
             }
         }
         pools.awaitEnd(now() + STOP_MS);
