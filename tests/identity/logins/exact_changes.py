@@ -167,7 +167,7 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
                 while "r" not in (line := await page.read()):
                     pass
                 self.assertNotIn("refused", line["reply"]["answer"])
-            properties = line["reply"]["answer"]["session_info"]["properties"]
+            properties = line["reply"]["answer"]["session"]["properties"]
             self.assertEqual("Rooms" in properties, "Rooms" in properties.get("$Granted", ""))
             return properties.get("Rooms")
 
