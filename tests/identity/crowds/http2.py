@@ -13,6 +13,7 @@ DATA, HEADERS, SETTINGS, WINDOW_UPDATE = 0, 1, 4, 8
 END_STREAM, END_OF_REQUEST = 1, 5
 WIDE_WINDOW = 1 << 24
 CONSOLE_FILES = 30
+LARGE_BYTES = 130_000
 STREAMS, CONNECTIONS, SESSIONS = 120, 30, 600
 # The node has 64 MiB for connections. Without a limit, these responses take three times as much.
 GROWTH_MIB_MAX = 110
@@ -46,20 +47,24 @@ async def send_requests(
     return reader, writer
 
 
-async def console_loads(cluster: Cluster) -> None:
-    """A browser at the address of the greedy user asks for many files at once."""
-    reader, writer = await send_requests(cluster, "/console/app.mjs", ["none"] * CONSOLE_FILES, WIDE_WINDOW)
+async def read_bodies(reader: asyncio.StreamReader, count: int) -> list[bytes]:
     bodies: defaultdict[bytes, bytes] = defaultdict(bytes)
     ended = 0
-    while ended < CONSOLE_FILES:
+    while ended < count:
         head = await reader.readexactly(9)
         data = await reader.readexactly(int.from_bytes(head[:3]))
         if head[3] == DATA:
             bodies[head[5:]] += data
         if head[3] in (DATA, HEADERS):
             ended += head[4] & END_STREAM
+    return list(bodies.values())
+
+
+async def console_loads(cluster: Cluster) -> None:
+    """A browser at the address of the greedy user asks for many files at once."""
+    reader, writer = await send_requests(cluster, "/console/app.mjs", ["none"] * CONSOLE_FILES, WIDE_WINDOW)
+    loaded = sum(b"import " in body for body in await read_bodies(reader, CONSOLE_FILES))
     writer.close()
-    loaded = sum(b"import " in body for body in bodies.values())
     assert loaded == CONSOLE_FILES, f"only {loaded} files have arrived"
 
 
@@ -74,12 +79,28 @@ async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -
     return writer
 
 
-async def unread_responses(cluster: Cluster) -> None:
-    cluster.put("medium", b"v" * 30_000, 0)
+def restart_with_tls(cluster: Cluster) -> None:
     cluster.kill(0)
     cluster.variables[0]["QUORATE_WEB_PLAIN"] = "false"
     cluster.start(0)
     cluster.until(lambda: cluster.is_ready(0) and cluster.log().count("Q-411") == 4)
+
+
+async def parallel_reads(cluster: Cluster) -> None:
+    """Requests beyond the reads of one session wait, and are not refused."""
+    cluster.put("large", b"v" * LARGE_BYTES, 0)
+    restart_with_tls(cluster)
+    token = [cluster.authorization("ann")] * STREAMS
+    connections = [await send_requests(cluster, "/v1/topics/large", token, WIDE_WINDOW) for _ in range(4)]
+    for bodies in await asyncio.gather(*(read_bodies(reader, STREAMS) for reader, _ in connections)):
+        assert len(shortest := min(bodies, key=len)) >= LARGE_BYTES, shortest
+    for _, writer in connections:
+        writer.close()
+
+
+async def unread_responses(cluster: Cluster) -> None:
+    cluster.put("medium", b"v" * 30_000, 0)
+    restart_with_tls(cluster)
     before = cluster.take_peak_mib(0)
     token = [cluster.authorization("greedy")] * STREAMS
     held = [await leave_unread(cluster, "/v1/topics/medium", token) for _ in range(CONNECTIONS)]
@@ -100,4 +121,4 @@ async def unread_responses(cluster: Cluster) -> None:
         writer.close()
 
 
-CHECKS: Checks = {"unread_responses": (unread_responses, SMALL_NODE)}
+CHECKS: Checks = {"unread_responses": (unread_responses, SMALL_NODE), "parallel_reads": (parallel_reads, {})}
