@@ -189,6 +189,13 @@ class Control(ClusterCase):
         self.assertEqual(counts, [1, 1, 1])
         self.assertEqual([it.id for it in await self.client.sessions("turn is 'last'")], [other])
 
+    async def test_a_waiting_change_is_not_overtaken_by_close(self) -> None:
+        change, other = self.client.change_sessions, self.other.session_id
+        by_filter = change(filter=f"$SessionId is '{other}'", properties={"turn": "first"})
+        by_id = [change(other, properties={"turn": turn}) for turn in ("second", "closing")]
+        self.assertEqual(await asyncio.gather(by_filter, *by_id, self.client.close()), [1, 1, 1, None])
+        self.assertEqual([it.id for it in await self.other.sessions("turn is 'closing'")], [other])
+
     async def test_sessions_are_watched_and_controlled_through_a_failover(self) -> None:
         async def following(events: quorate.Stream[quorate.SessionEvent]) -> tuple[str, str]:
             while (event := await anext(events)).kind in ("disconnected", "reconnected", "failed_over"):

@@ -208,3 +208,15 @@ test('overlapping changes of sessions apply in the order of their calls', async 
   assert.deepEqual(outcomes.map(({ value }) => value), [1, undefined, 1, 1]);
   assert.equal((await control.sessions(filter))[0].properties.Turn, '3');
 });
+
+test('a waiting change of a session is overtaken neither by a write nor by close', async (t) => {
+  const [control, other] = [await open(t), await open(t)];
+  const filter = `$SessionId is "${other.id}"`;
+  const crowd = await Promise.all(Array.from({ length: 17 }, () => open(t)));
+  const targets = [{ filter }, [other.id, ...crowd.map(({ id }) => id)], { filter: `${filter} or has Nothing` }, other.id];
+  const calls = targets.map((target, turn) => control.changeSessions(target, { set: { Turn: `${turn}` } }));
+  const written = control.set(`ordered/${other.id}`, 1).then(() => other.info());
+  await control.close();
+  assert.deepEqual(await Promise.all(calls), [1, 18, 1, 1]);
+  assert.equal((await written).properties.Turn, '3');
+});

@@ -33,6 +33,8 @@ export class Commands {
   /** @type {Set<Own.Entry>} */
   #held = new Set();
   #isHeld = false;
+  /** Queued commands that must not be sent yet. @type {Set<Own.Entry>} */
+  #reserved = new Set();
   /** Whether topics may be added; undefined until the first addition is answered. @type {boolean | undefined} */
   mayAdd;
   #registrations;
@@ -51,6 +53,36 @@ export class Commands {
     const entry = this.prepare(command, sequels);
     this.enqueue(entry);
     return entry.answer;
+  }
+
+  /** Queues a command now, and sends it and later commands after `turn`. @param {Wire.Command} command @param {Promise<unknown>} turn */
+  async reserve(command, turn) {
+    const entry = this.prepare(command);
+    this.#reserved.add(entry);
+    this.enqueue(entry);
+    const proceed = () => {
+      if (this.#reserved.delete(entry)) this.flush();
+    };
+    turn.then(proceed);
+    return entry.answer.finally(proceed);
+  }
+
+  /** Sends a command for which the reserved ones wait. @param {Wire.Command} command */
+  async sendBeforeReserved(command) {
+    for (const queue of this.#reserved.size > 0 ? [this.#unsent, this.#held] : []) {
+      const entries = [...queue];
+      const place = entries.findIndex((other) => this.#reserved.has(other));
+      if (place < 0) continue;
+      // `close` waits for the reserved commands, and so for this one.
+      const entry = this.#channel.over ? this.prepare(command) : this.#entryOf(command);
+      for (const moved of [entry, ...entries.slice(place)]) {
+        queue.delete(moved);
+        queue.add(moved);
+      }
+      this.flush();
+      return entry.answer;
+    }
+    return this.send(command);
   }
 
   /**
@@ -73,8 +105,13 @@ export class Commands {
    * Both come before commands that the program gives later. `isAhead`: an update works without it if the topic exists.
    * @param {Wire.Command} command @param {Own.Sequels} sequels
    */
-  prepare(command, { next, instead, isAhead, lost, timeout = this.#timeout } = {}) {
+  prepare(command, sequels = {}) {
     this.#channel.checkOpen();
+    return this.#entryOf(command, sequels);
+  }
+
+  /** @param {Wire.Command} command @param {Own.Sequels} sequels */
+  #entryOf(command, { next, instead, isAhead, lost, timeout = this.#timeout } = {}) {
     const entry = /** @type {Own.Entry} */ ({ text: lineOf(command), next, instead, isAhead, lost });
     entry.answer = new Promise((resolve, reject) => Object.assign(entry, { resolve, reject }));
     if (timeout <= DELAY_MS_MAX) {
@@ -134,7 +171,7 @@ export class Commands {
 
   #numberNext() {
     const [entry] = this.#unsent;
-    if (!entry) return false;
+    if (!entry || this.#reserved.has(entry)) return false;
     this.#unsent.delete(entry);
     entry.number = this.#next;
     this.#next += 1;
@@ -168,8 +205,10 @@ export class Commands {
   }
 
   #release() {
-    if (!this.#isHeld || this.#commands.size > 0 || this.#unsent.size > 0) return;
-    this.#requeue(this.unfinished);
+    if (!this.#isHeld || this.#commands.size > 0) return;
+    const [first] = this.#unsent;
+    // A reserved command may be waiting for one that has to be sent again.
+    if (!first || this.#reserved.has(first)) this.#requeue([...this.#again, ...this.#unsent, ...this.#held]);
   }
 
   /** Replaces all waiting commands. @param {Own.Entry[]} entries */

@@ -84,9 +84,11 @@ export class SessionControl {
         if (isRepeated && !(await within(channel.reads.timeout, begun))) throw new QuorateError(506);
         const { sessions } = await listSessions(channel.reads, turn.filter, 'linearizable');
         ids = sessions.map(({ id }) => id).filter((id) => id !== channel.id);
+        if (this.#turns[0] !== turn) await begun;
       }
-      if (this.#turns[0] !== turn) await begun;
-      const changing = controlInPages(channel, ids, control);
+      const wait = this.#turns[0] === turn ? undefined : begun;
+      const changing = controlInPages(channel, ids, control, wait);
+      if (wait) await Promise.race([wait, changing]);
       return ids.length > PIPELINED_SESSIONS_MAX ? await changing : changing;
     } finally {
       this.#turns.splice(this.#turns.indexOf(turn), 1);
@@ -95,14 +97,16 @@ export class SessionControl {
   }
 }
 
-/** @param {Own.Channel} channel @param {string[]} ids @param {unknown} control */
-async function controlInPages({ commands }, ids, control) {
+/** @param {Own.Channel} channel @param {string[]} ids @param {unknown} control @param {Promise<unknown>} [turn] */
+async function controlInPages({ commands }, ids, control, turn) {
   let rest = ids;
   let count = 0;
   for (let size = SESSIONS_PER_COMMAND; rest.length > 0; ) {
     const sessions = rest.slice(0, size);
     try {
-      count += (await commands.send({ control_sessions: { sessions, control } })).reply?.sessions?.count ?? 0;
+      const command = { control_sessions: { sessions, control } };
+      const isFirst = rest === ids && size === SESSIONS_PER_COMMAND;
+      count += (await (turn && isFirst ? commands.reserve(command, turn) : commands.sendBeforeReserved(command))).reply?.sessions?.count ?? 0;
       rest = rest.slice(size);
     } catch (error) {
       // 321: too much work for one command.

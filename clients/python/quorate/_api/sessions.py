@@ -79,18 +79,24 @@ class Sessions(Base):
                 found = await self.sessions(filter)
                 own = {session.id for session in (self._session, *self._subscriptions)}
                 ids = [session.id for session in found if session.id not in own]
-            await turn.wait()
-            if len(ids) <= PIPELINED_SESSIONS_MAX:
-                self._controls.leave(turn)
-            return await self._control_in_pages(ids, control)
+                await turn.wait()
+            return await self._control_in_pages(ids, control, turn)
         finally:
             self._controls.leave(turn)
 
-    async def _control_in_pages(self, ids: Sequence[str], control: Json | str) -> int:
+    async def _control_in_pages(self, ids: Sequence[str], control: Json | str, turn: asyncio.Event) -> int:
+        async def in_turn() -> Json:
+            await turn.wait()
+            if len(ids) <= PIPELINED_SESSIONS_MAX:
+                self._controls.leave(turn)
+            return {"control_sessions": {"sessions": page, "control": control}}
+
         count, start, size = 0, 0, PAGE_SESSIONS_MAX
         while page := ids[start : start + size]:
             try:
-                answer = await self._write({"control_sessions": {"sessions": page, "control": control}})
+                # A change that has to wait reserves its place, so that no later write overtakes it.
+                command = await in_turn() if turn.is_set() else in_turn
+                answer = await self._session.command(command, self._write_timeout, is_control=True)
             except QuorateError as error:
                 if error.code != TOO_EXPENSIVE or len(page) == 1:
                     raise

@@ -3,6 +3,7 @@
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from itertools import dropwhile
 
 from .encoding import Json, dump
 from .link import Link
@@ -25,6 +26,8 @@ class Outbox:
         self._sent: dict[int, tuple[asyncio.Future[Json], bytes]] = {}
         # A command that has timed out can leave both tables before `perform` asks whether it was sent.
         self._unsent: set[asyncio.Future[Json]] = set()
+        # The reserved places of changes of sessions that wait for an earlier change.
+        self._yielding: set[asyncio.Future[Json]] = set()
         self._pause: asyncio.TimerHandle | None = None
 
     def submit(self, command: Json) -> asyncio.Future[Json]:
@@ -40,14 +43,24 @@ class Outbox:
         self._waiting.move_to_end(answer, last=False)
         return answer
 
-    async def perform(self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None) -> Json:
+    async def perform(
+        self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None, *, is_control: bool = False
+    ) -> Json:
         """Returns the answer. A function that prepares a command keeps its place, so later ones do not overtake it."""
         answer: asyncio.Future[Json] = asyncio.Future()
+        overtaken = []
+        if is_control and callable(command):
+            self._yielding.add(answer)
+        elif is_control and self._yielding:
+            overtaken = list(dropwhile(lambda place: place not in self._yielding, self._waiting))
         self._waiting[answer] = b""
+        for place in overtaken:
+            self._waiting.move_to_end(place)
         self._unsent.add(answer)
         try:
             async with asyncio.timeout(timeout):
                 self._waiting[answer] = dump(await command() if callable(command) else command)
+                self._yielding.discard(answer)
                 self._flush()
                 return await answer
         except TimeoutError:
@@ -56,6 +69,7 @@ class Outbox:
             return {"refused": {"code": 506, "text": text, "outcome_unknown": is_sent}}
         finally:
             answer.cancel()
+            self._yielding.discard(answer)
             self._unsent.discard(answer)
             self._waiting.pop(answer, None)
             self._flush()

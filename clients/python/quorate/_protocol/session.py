@@ -149,8 +149,10 @@ class Session:
             self._restoring.append(answer)
         self.release()
 
-    async def command(self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None = None) -> Json:
-        answer = self._end or await self.outbox.perform(command, timeout)
+    async def command(
+        self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None = None, *, is_control: bool = False
+    ) -> Json:
+        answer = self._end or await self.outbox.perform(command, timeout, is_control=is_control)
         if "refused" in answer:
             raise error_of(answer["refused"])
         return answer
