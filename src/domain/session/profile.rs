@@ -18,7 +18,7 @@ use crate::session::lists::check_list;
 /// Estimated memory of a role or a property without its text, in bytes.
 const TEXT_BYTES: usize = 64;
 /// The fixed properties.
-pub const FIXED: [&str; 20] = [
+pub const FIXED: [&str; 21] = [
     "$SessionId",
     "$Principal",
     "$Roles",
@@ -31,6 +31,7 @@ pub const FIXED: [&str; 20] = [
     SIGNING_KEY,
     GRANTED,
     ASSIGNED,
+    REPLACED,
     CONFLATION,
     EVENTS_PER_SECOND,
     "$Country",
@@ -45,8 +46,16 @@ const CHANGEABLE: [&str; 6] =
     ["$Country", "$Language", "$Latitude", "$Longitude", CONFLATION, EVENTS_PER_SECOND];
 
 /// Those that do not count for the limit of properties: members of the first versions do not add them.
-const BY_THE_CLUSTER: [&str; 7] =
-    [START_TIME, CLIENT_ADDRESS, EXPIRY_TIME, SIGNING_KEY, GRANTED, ASSIGNED, PRINCIPAL_REMOVED];
+const BY_THE_CLUSTER: [&str; 8] = [
+    START_TIME,
+    CLIENT_ADDRESS,
+    EXPIRY_TIME,
+    SIGNING_KEY,
+    GRANTED,
+    ASSIGNED,
+    REPLACED,
+    PRINCIPAL_REMOVED,
+];
 
 /// The property with the address from which the session was opened.
 pub const CLIENT_ADDRESS: &str = "$ClientIP";
@@ -62,6 +71,9 @@ pub const SIGNING_KEY: &str = "$SigningKey";
 pub const GRANTED: &str = "$Granted";
 /// The property with the keys of the granted lists that only a controller has set. Renewed credentials do not take them away.
 pub const ASSIGNED: &str = "$Assigned";
+/// The property with a fingerprint of each list of the credentials that a controller has replaced. The same credentials, shown
+/// again, do not bring such a list back.
+pub const REPLACED: &str = "$Replaced";
 
 /// What a session was opened with, and the changes of its roles and properties since.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -190,18 +202,27 @@ impl Profile {
         let kept = assigned.into_iter().flat_map(|keys| keys.split(' '));
         let kept = kept.filter(|key| lists.contains(key) && !given.contains_key(*key));
         let set = kept.filter_map(|key| Some((key.to_owned(), self.properties.get(key)?.clone())));
-        let kept = ProfileChange { set: set.collect(), ..ProfileChange::default() };
+        let mut kept = ProfileChange { set: set.collect(), ..ProfileChange::default() };
+        for key in lists.iter().filter(|_| principal == self.principal) {
+            if list_fingerprint(given, key).is_some_and(|list| self.replaced().any(|it| it == list))
+            {
+                match self.properties.get(*key) {
+                    Some(list) => drop(kept.set.insert((*key).to_owned(), list.clone())),
+                    None => drop(kept.remove.insert((*key).to_owned())),
+                }
+            }
+        }
         let mut properties = self.properties.clone();
         let former = properties.remove(GRANTED).unwrap_or_default();
         // A client may have chosen a property without a name.
         let former = former.split(' ').filter(|key| !key.is_empty());
-        for key in former.chain([EXPIRY_TIME, SIGNING_KEY, ASSIGNED]) {
+        for key in former.chain([EXPIRY_TIME, SIGNING_KEY, ASSIGNED, REPLACED]) {
             properties.remove(key);
         }
         properties.extend(given.clone());
         properties.insert("$Principal".to_owned(), principal.clone());
         let renewed = Self { principal, roles, properties, ..self.clone() }.sealed();
-        match kept.set.is_empty() {
+        match kept.set.is_empty() && kept.remove.is_empty() {
             true => renewed,
             false => renewed.changed_granting(&kept, lists).unwrap_or(renewed),
         }
@@ -240,6 +261,25 @@ impl Profile {
         self.properties.get(GRANTED).is_some_and(|keys| keys.split(' ').any(|it| it == key))
     }
 
+    fn replaced(&self) -> impl Iterator<Item = &str> {
+        self.properties.get(REPLACED).into_iter().flat_map(|lists| lists.split(' '))
+    }
+
+    /// The fingerprint of a list of the credentials, if this change is the first to replace it.
+    fn newly_replaced(&self, key: &str, change: &ProfileChange) -> Option<String> {
+        let differs = change.set.get(key).is_some_and(|it| Some(it) != self.properties.get(key));
+        let is_assigned = || {
+            self.properties.get(ASSIGNED).is_some_and(|keys| keys.split(' ').any(|it| it == key))
+        };
+        let is_recorded =
+            || self.replaced().filter_map(|it| it.rsplit_once('=')).any(|it| it.0 == key);
+        let is_first = (differs || change.remove.contains(key))
+            && self.is_granted(key)
+            && !is_assigned()
+            && !is_recorded();
+        is_first.then(|| list_fingerprint(&self.properties, key)).flatten()
+    }
+
     /// As [`Self::changed`], and the `lists` that the change sets become granted, even if the credentials had none.
     pub(crate) fn changed_granting(
         &self,
@@ -248,11 +288,19 @@ impl Profile {
     ) -> Option<Self> {
         let is_new = |key: &&String| lists.contains(key.as_str()) && !self.is_granted(key);
         let mut new = change.set.keys().filter(is_new).peekable();
-        if new.peek().is_none() {
+        let mut replaced: Vec<String> =
+            lists.iter().filter_map(|key| self.newly_replaced(key, change)).collect();
+        let has_new = new.peek().is_some();
+        if !has_new && replaced.is_empty() {
             return self.changed(change);
         }
         let mut granting = change.clone();
-        for property in [GRANTED, ASSIGNED] {
+        if !replaced.is_empty() {
+            replaced.extend(self.replaced().map(str::to_owned));
+            replaced.sort_unstable();
+            granting.set.insert(REPLACED.to_owned(), replaced.join(" "));
+        }
+        for property in [GRANTED, ASSIGNED].into_iter().filter(|_| has_new) {
             let keys = self.properties.get(property).into_iter().chain(new.clone());
             let keys: Vec<&str> = keys.map(String::as_str).collect();
             granting.set.insert(property.to_owned(), keys.join(" "));
@@ -275,11 +323,9 @@ impl Profile {
         self.roles.iter().try_for_each(|role| Limit::RoleNameBytes.check(role.len()))?;
         let counted = self.properties.keys().filter(|key| !BY_THE_CLUSTER.contains(&key.as_str()));
         Limit::Properties.check(counted.count())?;
-        for (key, value) in self
-            .properties
-            .iter()
-            .filter(|(key, _)| ![GRANTED, ASSIGNED].contains(&key.as_str()) && is_new(key))
-        {
+        for (key, value) in self.properties.iter().filter(|(key, _)| {
+            ![GRANTED, ASSIGNED, REPLACED].contains(&key.as_str()) && is_new(key)
+        }) {
             if lists.contains(key.as_str()) && self.is_granted(key) {
                 check_list(key, value)?;
             } else {
@@ -377,6 +423,13 @@ impl ProfileChange {
             None => Ok(()),
         }
     }
+}
+
+/// Identifies a list together with the expiry of the token that states it. Handlers decide anew each time, and get no fingerprint.
+fn list_fingerprint(properties: &BTreeMap<String, String>, key: &str) -> Option<String> {
+    properties.get(SIGNING_KEY)?;
+    let stated = format!("{} {}", properties.get(EXPIRY_TIME)?, properties.get(key)?);
+    Some(format!("{key}={:016x}", xxhash_rust::xxh3::xxh3_64(stated.as_bytes())))
 }
 
 /// The properties that credentials give, with [`GRANTED`] if others are to take them away.
