@@ -160,9 +160,10 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
     async def test_a_list_from_a_backend_outlasts_a_renewed_token_but_not_another_user_or_a_claim(self) -> None:
         page = await self.page("ann")
         control = {"sessions": [page.welcome["session"]], "control": {"change": {"set": {"Rooms": '["a"]'}}}}
+        tokens = {user: self.cluster.secret(user) for user in ("ann", "bob")}
 
         async def granted_rooms_of(user: str) -> str | None:
-            for query in ({"reauthenticate": {"token": self.cluster.secret(user)}}, "session_info"):
+            for query in ({"reauthenticate": {"token": tokens[user]}}, "session_info"):
                 await page.send({"r": 1, "read": {"query": query}})
                 while "r" not in (line := await page.read()):
                     pass
@@ -176,3 +177,9 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
         await self.admin.command({"control_sessions": control})
         self.cluster.apply('map issuer "app" claim "/rooms" to list "Rooms"')
         self.assertEqual(await granted_rooms_of("bob"), "[]")
+        await self.admin.command({"control_sessions": control})
+        self.assertEqual([await granted_rooms_of(it) for it in ("bob", "bob", "ann")], ['["a"]', '["a"]', "[]"])
+
+    async def test_a_client_behind_too_many_changes_gets_a_reset(self) -> None:
+        with self.assertRaisesRegex(AssertionError, "'reset'"):
+            await self.check(1, ["list"] * 16 + ["role"] * 7 + ["rule"] * 60, is_away=False)

@@ -2,7 +2,8 @@
 //!
 //! A session queues a change of interest at the newest entry when it learns of the change, which may be long after the command, and
 //! after further changes. Its reader therefore stops at each such command, and takes on the interest of that moment. The queued
-//! change then only ends the announcement. Where that is not possible, [`revocation`](crate::delivery::journal_cursor::revocation)
+//! change then only ends the announcement. Where that is not possible, the client gets a reset. MQTT has no resets, so
+//! [`revocation`](crate::delivery::journal_cursor::revocation)
 //! withholds what the queued change takes away.
 
 use std::sync::Arc;
@@ -14,12 +15,16 @@ use crate::delivery::journal_cursor::Progress;
 use crate::delivery::journal_cursor::interest_at::interest_at;
 use crate::delivery::journal_cursor::vanished::{Reach, Vanished};
 use quorate_domain::effect::{Effect, Event};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_protocol::handshake::ResetReason;
 
 /// What an event means for the interest at the cursor.
 enum Verdict {
     Unchanged,
     Changed(Interest),
     LeftToQueue,
+    /// The client could miss messages, so it gets a reset.
+    Unknown,
 }
 
 impl EventSource {
@@ -31,7 +36,11 @@ impl EventSource {
             return self.outbox.lock().advance(order, read.to, narrowed);
         };
         let current = Arc::clone(narrowed.as_ref().unwrap_or(&order.interest));
-        let verdict = Box::pin(self.judge(event, &current, order.next.as_deref())).await;
+        let verdict = Box::pin(self.judge(event, &current)).await;
+        if matches!(verdict, Verdict::Unknown) {
+            self.subscriber.start_over(ResetReason::SelectionsChanged);
+            return false;
+        }
         if matches!(verdict, Verdict::Changed(_)) && order.next.is_none() {
             if self.outbox.lock().demand_change() {
                 self.await_change().await;
@@ -43,7 +52,7 @@ impl EventSource {
             return false;
         }
         match verdict {
-            Verdict::Unchanged => {}
+            Verdict::Unchanged | Verdict::Unknown => {}
             Verdict::LeftToQueue => self.cursor.revocation.withhold_after(event),
             Verdict::Changed(interest) => {
                 let withheld_after = self.cursor.revocation.end();
@@ -70,12 +79,7 @@ impl EventSource {
         true
     }
 
-    async fn judge(
-        &mut self,
-        event: &Event,
-        current: &Interest,
-        next: Option<&Interest>,
-    ) -> Verdict {
+    async fn judge(&mut self, event: &Event, current: &Interest) -> Verdict {
         let is_selection = matches!(event.effect, Effect::SelectionsChanged { .. });
         if current.is_empty() && !is_selection {
             return Verdict::Unchanged;
@@ -86,14 +90,14 @@ impl EventSource {
             return Verdict::LeftToQueue;
         }
         let found = interest_at(&self.context, self.outbox.session(), event, current).await;
-        // A client that lacks withheld values has to be unsubscribed from their topics.
         let may_lack_values = self.cursor.revocation.is_withholding() && !is_stateless;
+        let has_rules = self.context.replication.shared_view().configuration().feature_level()
+            >= FeatureLevel::SECURITY;
         match found {
             Some(found) if found == *current => Verdict::Unchanged,
-            Some(found) if !may_lack_values || next.is_some_and(|it| it.has_access_of(&found)) => {
-                Verdict::Changed(found)
-            }
-            _ => Verdict::LeftToQueue,
+            Some(found) if !may_lack_values => Verdict::Changed(found),
+            _ if is_stateless || is_selection || !has_rules => Verdict::LeftToQueue,
+            _ => Verdict::Unknown,
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::delivery::journal_cursor::revocation::Revocation;
 use crate::delivery::journal_cursor::vanished::{Channel, Vanished};
 use crate::delivery::write_buffer::WriteBuffer;
 use quorate_domain::effect::{Effect, Event};
-use quorate_domain::id::{Position, TopicId};
+use quorate_domain::id::{Index, Position, TopicId};
 use quorate_domain::machine::Machine;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_protocol::delivery::UnsubscribeReason;
@@ -68,6 +68,13 @@ impl JournalCursor {
     #[must_use]
     pub(crate) fn replaying_until(position: Position) -> Self {
         Self { announce_until: Some(position), ..Self::default() }
+    }
+
+    /// The same reader for a replay that this command has begun.
+    #[must_use]
+    pub(crate) fn begun_by(mut self, selection: Index) -> Self {
+        self.revocation.included = selection;
+        self
     }
 
     /// The session is live: its memory is released.

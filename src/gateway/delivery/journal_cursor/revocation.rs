@@ -55,6 +55,8 @@ pub(crate) struct Revocation {
     own_changes: (u32, u64),
     /// The first command before the next change of interest that may have revoked access.
     since: Option<Index>,
+    /// The first interest of a replay includes all changes up to this command.
+    pub(super) included: Index,
 }
 
 impl Revocation {
@@ -67,6 +69,7 @@ impl Revocation {
         ahead: &Interest,
     ) {
         self.session = Some(record.id());
+        self.included = self.included.max(record.opened_at());
         let changes = record.role_version().wrapping_sub(1);
         if changes != self.own_changes.0 {
             self.own_changes = (changes, applied);
@@ -76,7 +79,7 @@ impl Revocation {
 
     /// Whether an event may change the session's interest. A change of the session itself counts even if a later one undoes it.
     pub(super) fn is_change(&self, event: &Event) -> bool {
-        match Concerned::by(&event.effect) {
+        match Concerned::by(&event.effect).filter(|_| event.position.index > self.included) {
             None => false,
             Some(Concerned::One(session)) => self.session == Some(session),
             Some(Concerned::All) => {

@@ -45,7 +45,7 @@ impl Session {
             let cursor = match past {
                 Some(_) => {
                     let entry = self.context.replication.journal().applied_now();
-                    JournalCursor::replaying_until(Position::end_of_entry(entry))
+                    JournalCursor::replaying_until(Position::end_of_entry(entry)).begun_by(index)
                 }
                 None => JournalCursor::default(),
             };
