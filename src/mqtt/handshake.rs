@@ -28,6 +28,7 @@ use quorate_domain::session::delivery_settings::CONFLATION;
 use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX};
 use quorate_gateway::session::credentials::secret::draw_session_id;
+use quorate_gateway::session::network_permits::login_key;
 use quorate_gateway::session::open::by_client_id::{
     self, Arrival, Departure, Identified, Identity,
 };
@@ -370,7 +371,11 @@ async fn open_session(
         let identity =
             Identity { arrival: renewed.as_ref().unwrap_or(identity.arrival), ..identity };
         let since = context.clock.now();
-        let permit = context.permits.handshakes.take_in_turn(client.network, QUEUE_TIMEOUT).await;
+        let permit = context
+            .permits
+            .handshakes
+            .take_in_turn(client, login_key(&hello.credentials), QUEUE_TIMEOUT)
+            .await;
         deadline += context.clock.since(since);
         let permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")

@@ -40,7 +40,7 @@ mod socket;
 mod unread;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +66,7 @@ use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::delivery::item::Encoding;
+use quorate_gateway::session::network_permits::login_key;
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
@@ -203,15 +204,16 @@ async fn open_session(
     kind: ConnectionKind,
     left: impl Future<Output = ()>,
 ) -> Result<Opened, OpenRefused> {
-    let network = client.network;
-    let opening = |front, deadline| open::open(gateway, client, &hello, front, deadline);
-    open_in_turn(gateway, network, encoding, kind, left, opening).await
+    let opening = |front, deadline| open::open(gateway, client.clone(), &hello, front, deadline);
+    open_in_turn(gateway, &client, login_key(&hello.credentials), encoding, kind, left, opening)
+        .await
 }
 
 /// As [`open_session`], by a function that is given the front and the deadline.
 async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
     gateway: &GatewayContext,
-    network: Option<IpAddr>,
+    client: &ClientAddress,
+    key: impl std::hash::Hash,
     encoding: Encoding,
     kind: ConnectionKind,
     left: impl Future<Output = ()>,
@@ -222,7 +224,7 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
         let permit = tokio::select! {
             biased;
             () = left => None,
-            permit = gateway.permits.handshakes.take_in_turn(network, timeout) => permit,
+            permit = gateway.permits.handshakes.take_for_request(client, key, timeout) => permit,
         };
         let _permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")

@@ -9,7 +9,7 @@ use crate::context::admission::ConnectionKind;
 use crate::native::encode::encoding_for;
 use crate::native::sessionless_read;
 use crate::session::inbox::Inbox;
-use crate::session::network_permits::HELLO_PATIENCE;
+use crate::session::network_permits::{HELLO_PATIENCE, login_key};
 use crate::session::open::{self, ClientAddress, Front, Opened};
 use crate::session::refusal::OpenRefused;
 use crate::session::service::Session;
@@ -69,14 +69,19 @@ pub(crate) async fn open(
             return Err(refusal);
         }
     };
-    // Taken only now, so that a client which sends nothing has none.
-    let permit =
-        context.permits.handshakes.take_in_turn(connection.network(), HELLO_PATIENCE).await;
     let client = ClientAddress {
         remote: connection.remote(),
         network: connection.network(),
         certificate: connection.client_certificate(),
     };
+    let key = first.as_ref().ok().map(|first| match first {
+        FirstMessage::Hello(hello) => {
+            (login_key(&hello.credentials), hello.resume.as_ref().map(|it| it.secret))
+        }
+        FirstMessage::Read(read) => (login_key(&read.credentials), None),
+    });
+    // Taken only now, so that a client which sends nothing has none.
+    let permit = context.permits.handshakes.take_in_turn(&client, key, HELLO_PATIENCE).await;
     let refusal = match first {
         Ok(_) if permit.is_none() => {
             OpenRefused::new(ErrorCode::Overloaded, "too many handshakes are under way")

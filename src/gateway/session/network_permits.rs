@@ -2,19 +2,27 @@
 //! networks.
 //!
 //! No network holds more than a share of those that are free, so that a client from another network always
-//! finds one.
+//! finds one. Within a network, only one login for each set of credentials and for each connection is in the queue. So a user
+//! who starts thousands of logins delays a neighbour by one.
 
-use std::net::IpAddr;
+use std::hash::{BuildHasher, Hash};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_runtime::entropy::HashMap;
+use crate::session::credentials::password_gate::UNGUESSABLE_BYTES;
+use crate::session::open::ClientAddress;
+use quorate_protocol::handshake::Credentials;
+use quorate_runtime::entropy::{HashMap, Keyed};
 use quorate_runtime::rate_limit::NetworkQueues;
 
 /// A network may take one more permit while it holds fewer than the free ones divided by this.
 const SHARE: usize = 8;
 /// Clients of one network that wait for a permit.
 const QUEUED_PER_NETWORK_MAX: usize = 4_096;
+/// Sessions that are being opened for HTTP requests with the same credentials. A request is much cheaper for its client than a
+/// connection, and its login takes a worker's time before its user is known.
+const HTTP_OPENINGS_MAX: usize = 16;
 /// How long a client waits that tries again by itself. After this time, the libraries turn to another node.
 pub const HELLO_PATIENCE: Duration = Duration::from_secs(2);
 
@@ -24,6 +32,24 @@ pub struct NetworkPermits {
     max: usize,
     taken: Mutex<Taken>,
     queues: NetworkQueues,
+    by_credentials: NetworkQueues<u64>,
+    by_connection: NetworkQueues<SocketAddr>,
+    http_openings: NetworkQueues<u64>,
+    hasher: Keyed,
+}
+
+/// The part of unchecked credentials that tells users apart. Nobody can join the queue of another user without knowing it.
+#[must_use]
+pub fn login_key(credentials: &Credentials) -> (&str, &str) {
+    match credentials {
+        Credentials::Token(token) => ("", token),
+        // A token in place of the password is valid with any user name.
+        Credentials::Password { password, .. } if password.len() >= UNGUESSABLE_BYTES => {
+            ("", password)
+        }
+        Credentials::Password { principal, password } => (principal, password),
+        Credentials::Anonymous | Credentials::Certificate => ("", ""),
+    }
 }
 
 #[derive(Debug, Default)]
@@ -44,7 +70,15 @@ impl NetworkPermits {
     /// `max` permits, all free.
     pub(crate) fn new(max: usize) -> Arc<Self> {
         let queues = NetworkQueues::new(QUEUED_PER_NETWORK_MAX);
-        Arc::new(Self { max, taken: Mutex::default(), queues })
+        Arc::new(Self {
+            max,
+            taken: Mutex::default(),
+            queues,
+            by_credentials: NetworkQueues::new(QUEUED_PER_NETWORK_MAX),
+            by_connection: NetworkQueues::new(QUEUED_PER_NETWORK_MAX),
+            http_openings: NetworkQueues::new(QUEUED_PER_NETWORK_MAX).with_turns(HTTP_OPENINGS_MAX),
+            hasher: Keyed::default(),
+        })
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
@@ -68,19 +102,44 @@ impl NetworkPermits {
         Some(NetworkPermit { network_permits: Arc::clone(self), network })
     }
 
-    /// Waits for a permit behind the earlier clients of the network, for `patience` at most. Cancel-safe.
+    /// As [`Self::take_in_turn`], for a session of an HTTP request.
+    pub async fn take_for_request<K: Hash>(
+        self: &Arc<Self>,
+        client: &ClientAddress,
+        key: K,
+        patience: Duration,
+    ) -> Option<impl Send + use<K>> {
+        let key = self.hasher.hash_one((client.network, key));
+        let place = self.http_openings.join(key)?;
+        let waiting =
+            async { Some((place.turn().await, self.take_in_turn(client, key, patience).await?)) };
+        let permits = tokio::time::timeout(patience, waiting).await.ok()??;
+        Some((permits, place))
+    }
+
+    /// Waits for a permit, for `patience` at most. Logins with different keys take turns. Cancel-safe.
     pub async fn take_in_turn(
         self: &Arc<Self>,
-        network: Option<IpAddr>,
+        client: &ClientAddress,
+        key: impl Hash,
         patience: Duration,
     ) -> Option<NetworkPermit> {
+        let network = client.network;
+        let key = self.hasher.hash_one((network, &client.certificate, key));
         if !self.queues.has_waiting(network)
+            && !self.by_credentials.has_waiting(key)
             && let Some(permit) = self.take(network)
         {
             return Some(permit);
         }
-        let place = self.queues.join(network)?;
-        Box::pin(tokio::time::timeout(patience, place.take(|| self.take(network)))).await.ok()
+        let waiting = async {
+            let among_own = self.by_credentials.join(key)?;
+            let _own_turn = among_own.turn().await;
+            let on_connection = self.by_connection.join(client.remote)?;
+            let _connection_turn = on_connection.turn().await;
+            Some(self.queues.join(network)?.take(|| self.take(network)).await)
+        };
+        Box::pin(tokio::time::timeout(patience, waiting)).await.ok().flatten()
     }
 }
 
@@ -123,13 +182,35 @@ mod tests {
         let (network_permits, network) = (NetworkPermits::new(16), Some([10, 0, 0, 1].into()));
         let patience = Duration::from_secs(30);
         let clients = (0..200).map(async |_| {
-            let permit = network_permits.take_in_turn(network, patience).await;
+            let permit = network_permits.take_in_turn(&client(1), (), patience).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
             permit.is_some()
         });
         assert_eq!(futures::future::join_all(clients).await, [true; 200]);
         let _held: Vec<_> = std::iter::from_fn(|| network_permits.take(network)).collect();
-        assert!(network_permits.take_in_turn(network, patience).await.is_none());
+        assert!(network_permits.take_in_turn(&client(1), (), patience).await.is_none());
+    }
+
+    fn client(port: u16) -> ClientAddress {
+        let remote = SocketAddr::from(([10, 0, 0, 1], port));
+        ClientAddress { remote, network: Some(remote.ip()), certificate: None }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_logins_does_not_delay_a_neighbour() {
+        for (connections, secrets) in [(6_000, 1), (5, 6_000)] {
+            let permits = NetworkPermits::new(16);
+            let flood = (0..6_000).map(async |number: u16| {
+                let client = client(number % connections);
+                let _permit = permits.take_in_turn(&client, number % secrets, HELLO_PATIENCE).await;
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            });
+            let neighbour = async {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                permits.take_in_turn(&client(7_000), "ann", HELLO_PATIENCE / 8).await.is_some()
+            };
+            assert!(tokio::join!(futures::future::join_all(flood), neighbour).1);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Only the first client of a queue tries to take the resource. It polls, because a notification of each release would wake
 //! the first client of every network.
 
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,18 +18,19 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(128);
 
 /// The queues. The addresses that many clients share, whose network is `None`, have one together. Clones share the queues.
+/// Another key `K` divides the clients more finely.
 #[derive(Debug, Clone)]
-pub struct NetworkQueues {
+pub struct NetworkQueues<K = Option<IpAddr>> {
     per_network_max: usize,
     /// Clients of one network that have their turn at the same time.
     turns: usize,
-    queues: Arc<Mutex<Queues>>,
+    queues: Arc<Mutex<Queues<K>>>,
 }
 
-#[derive(Debug, Default)]
-struct Queues {
+#[derive(Debug)]
+struct Queues<K> {
     /// None of them is empty.
-    by_network: HashMap<Option<IpAddr>, Queue>,
+    by_network: HashMap<K, Queue>,
     waiting: usize,
 }
 
@@ -41,17 +43,18 @@ struct Queue {
 
 /// One client's place in a queue, given up on drop.
 #[derive(Debug)]
-pub struct QueuePlace {
-    queues: NetworkQueues,
-    network: Option<IpAddr>,
+pub struct QueuePlace<K: Copy + Eq + Hash = Option<IpAddr>> {
+    queues: NetworkQueues<K>,
+    network: K,
     turn: Arc<Semaphore>,
 }
 
-impl NetworkQueues {
+impl<K: Copy + Eq + Hash> NetworkQueues<K> {
     /// Empty queues, each with room for so many clients.
     #[must_use]
     pub fn new(per_network_max: usize) -> Self {
-        Self { per_network_max, turns: 1, queues: Arc::default() }
+        let queues = Queues { by_network: HashMap::default(), waiting: 0 };
+        Self { per_network_max, turns: 1, queues: Arc::new(Mutex::new(queues)) }
     }
 
     /// The same queues, in each of which so many clients have their turn at the same time.
@@ -62,7 +65,7 @@ impl NetworkQueues {
 
     /// Whether a client of this network waits. A new one must not overtake it.
     #[must_use]
-    pub fn has_waiting(&self, network: Option<IpAddr>) -> bool {
+    pub fn has_waiting(&self, network: K) -> bool {
         self.lock().by_network.contains_key(&network)
     }
 
@@ -74,7 +77,7 @@ impl NetworkQueues {
 
     /// A place in the queue of this network; `None` if the queue is full.
     #[must_use]
-    pub fn join(&self, network: Option<IpAddr>) -> Option<QueuePlace> {
+    pub fn join(&self, network: K) -> Option<QueuePlace<K>> {
         let mut queues = self.lock();
         let waiting = queues.by_network.get(&network).map_or(0, |queue| queue.waiting);
         if waiting >= self.per_network_max {
@@ -87,12 +90,12 @@ impl NetworkQueues {
         Some(QueuePlace { queues: self.clone(), network, turn: Arc::clone(&queue.turn) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queues> {
+    fn lock(&self) -> MutexGuard<'_, Queues<K>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl QueuePlace {
+impl<K: Copy + Eq + Hash> QueuePlace<K> {
     /// Waits until the clients that called this earlier have had their turn. The next one waits until the guard is dropped.
     pub async fn turn(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.turn).acquire_owned().await.expect("the semaphore is never closed")
@@ -112,7 +115,7 @@ impl QueuePlace {
     }
 }
 
-impl Drop for QueuePlace {
+impl<K: Copy + Eq + Hash> Drop for QueuePlace<K> {
     fn drop(&mut self) {
         let mut queues = self.queues.lock();
         queues.waiting = queues.waiting.saturating_sub(1);

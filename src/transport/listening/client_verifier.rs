@@ -33,7 +33,7 @@ pub trait DeviceRules: Debug + Send + Sync {
 }
 
 /// The certificate of a client that has proved that it has the key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ClientCertificate {
     /// The cluster's CA has signed it for this principal.
     Principal(String),

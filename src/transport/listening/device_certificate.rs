@@ -18,7 +18,7 @@ const COMMON_NAME_BYTES_MAX: usize = 128;
 const ALTERNATIVE_NAME_BYTES_MAX: usize = 223;
 
 /// The certificates that a client has shown, leaf first.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DeviceChain(Arc<Vec<CertificateDer<'static>>>);
 
 /// A device whose certificate is valid.

@@ -65,7 +65,7 @@ fn texts_and_lists<'de, D: Deserializer<'de>>(
 pub(crate) struct TicketUser {
     /// Without the name of the backend.
     #[n(0)]
-    name: String,
+    pub(crate) name: String,
     /// Sorted.
     #[n(1)]
     roles: Vec<String>,

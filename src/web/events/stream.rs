@@ -24,6 +24,7 @@ use quorate_domain::limits::Limit;
 use quorate_domain::session::record::Session as Record;
 use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::context::memory_claim::MemoryClaim;
+use quorate_gateway::session::network_permits::login_key;
 use quorate_gateway::session::open::{ClientAddress, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::session::registry::Ending;
@@ -176,7 +177,8 @@ async fn open(
     let opening = |front, deadline| user.open(context, &asked.client, &hello, front, deadline);
     open_in_turn(
         &context.gateway,
-        asked.client.network,
+        &asked.client,
+        (login_key(&hello.credentials), &user.name),
         RECORDS,
         ConnectionKind::EventStream,
         parts.closed(),

@@ -28,6 +28,7 @@ use quorate_domain::security::store::SecurityStore;
 use quorate_domain::session::profile::EXPIRY_TIME;
 use quorate_gateway::session::credentials::authenticate::{Authenticated, authenticate, catch_up};
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
+use quorate_gateway::session::network_permits::login_key;
 use quorate_gateway::session::open::ClientAddress;
 use quorate_gateway::session::request::reads::{self, Reader};
 use quorate_protocol::ErrorCode;
@@ -263,7 +264,8 @@ async fn check(
 ) -> Result<Authenticated, Problem> {
     let gateway = &context.gateway;
     let patience = gateway.limits.handshake_timeout;
-    let permit = gateway.permits.handshakes.take_in_turn(client.network, patience).await;
+    let permit =
+        gateway.permits.handshakes.take_in_turn(client, login_key(credentials), patience).await;
     let permit = permit.ok_or_else(|| {
         Problem::new(ErrorCode::Overloaded, "too many logins and handshakes are in progress")
     })?;

@@ -7,7 +7,7 @@ use crate::credentials::ticket_calls;
 use crate::encode::{JSON, JSON_WITH_DELTAS};
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
 use quorate_gateway::context::admission::ConnectionKind;
-use quorate_gateway::session::network_permits::HELLO_PATIENCE;
+use quorate_gateway::session::network_permits::{HELLO_PATIENCE, login_key};
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::tcp::ABANDONED_AFTER;
@@ -38,17 +38,17 @@ pub(super) async fn open(
         })?,
         () = stop.stopped() => return Err(stopping()),
     };
-    // Taken only now, so that a client which sends nothing has none.
-    let Some(_permit) =
-        context.permits.handshakes.take_in_turn(client.network, HELLO_PATIENCE).await
-    else {
-        let text = "too many handshakes are in progress";
-        return Err(OpenRefused::new(ErrorCode::Overloaded, text));
-    };
     let features = hello.hello.features.unwrap_or_default();
     let takes_deltas = features & TEXT_DELTAS != 0 && hello.hello.from.is_none();
     socket.adapt(features & PIECES != 0, hello.silence_ms);
     let (mut hello, ticket) = hello_of(*hello, shown)?;
+    let key = (login_key(&hello.credentials), &ticket, hello.resume.as_ref().map(|it| it.secret));
+    // Taken only now, so that a client which sends nothing has none.
+    let Some(_permit) = context.permits.handshakes.take_in_turn(client, key, HELLO_PATIENCE).await
+    else {
+        let text = "too many handshakes are in progress";
+        return Err(OpenRefused::new(ErrorCode::Overloaded, text));
+    };
     let (mut user, mut redeemed) = (None, None);
     if let Some(ticket) = ticket {
         let (content, ticket) = Box::pin(ticket_calls::redeem(web, &ticket, None)).await?;

@@ -22,7 +22,7 @@ use quorate_runtime::supervisor::Supervisor;
 const NETWORK_CHECKS_MAX: usize = 256;
 /// A password of this length cannot be guessed. Devices that share a user name may each show a signed token as their
 /// password, and all of these may have expired.
-const UNGUESSABLE_BYTES: usize = 64;
+pub(crate) const UNGUESSABLE_BYTES: usize = 64;
 /// Wrong passwords of one network that are remembered; one is forgotten each minute.
 const REMEMBERED: Quota = Quota { count: 10, per_s: 1 };
 /// After how many of them a network shares its turn with others that guess.
