@@ -4,6 +4,7 @@ import { Channel } from './connection/channel.mjs';
 import { Renewal, credentialsOf } from './connection/credentials.mjs';
 import { Login } from './connection/login.mjs';
 import { nodeWebSocket } from './connection/node_socket.mjs';
+import { QuorateError } from './errors.mjs';
 import { vetted } from './options.mjs';
 import { Authenticator } from './services/authentication.mjs';
 import { SessionControl, infoOf, listSessions, watchSessions } from './services/control.mjs';
@@ -213,6 +214,7 @@ export class Session extends EventTarget {
 
   /** @param {Api.Options} given */
   async #changeCredentials(given) {
+    if (given?.ticket) throw new QuorateError(103, 'a ticket only opens a session: connect again, or reauthenticate with a token');
     const credentials = await credentialsOf(given, CONNECT_MS);
     // A renewal of the previous token would undo the change.
     await this.#renewal?.stop();

@@ -29,9 +29,9 @@ pub const FIXED: [&str; 21] = [
     START_TIME,
     EXPIRY_TIME,
     SIGNING_KEY,
+    TOKEN_DIGEST,
     GRANTED,
     ASSIGNED,
-    REPLACED,
     CONFLATION,
     EVENTS_PER_SECOND,
     "$Country",
@@ -51,9 +51,9 @@ const BY_THE_CLUSTER: [&str; 8] = [
     CLIENT_ADDRESS,
     EXPIRY_TIME,
     SIGNING_KEY,
+    TOKEN_DIGEST,
     GRANTED,
     ASSIGNED,
-    REPLACED,
     PRINCIPAL_REMOVED,
 ];
 
@@ -66,14 +66,13 @@ pub const START_TIME: &str = "$StartTime";
 pub const EXPIRY_TIME: &str = "$ExpiryTime";
 /// The property with the fingerprint of the key that signed the session's token. It is set from feature level 8 on.
 pub const SIGNING_KEY: &str = "$SigningKey";
+/// The property that identifies the session's token, if that token has a membership list.
+pub const TOKEN_DIGEST: &str = "$TokenDigest";
 /// The property with the keys of those that the session's credentials have given it, separated by spaces. Other credentials
 /// take them away. It is set from [`FeatureLevel::CORRECTIONS`](crate::node::feature_level::FeatureLevel) on.
 pub const GRANTED: &str = "$Granted";
 /// The property with the keys of the granted lists that only a controller has set. Renewed credentials do not take them away.
 pub const ASSIGNED: &str = "$Assigned";
-/// The property with a fingerprint of each list of the credentials that a controller has replaced. The same credentials, shown
-/// again, do not bring such a list back.
-pub const REPLACED: &str = "$Replaced";
 
 /// What a session was opened with, and the changes of its roles and properties since.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -202,27 +201,28 @@ impl Profile {
         let kept = assigned.into_iter().flat_map(|keys| keys.split(' '));
         let kept = kept.filter(|key| lists.contains(key) && !given.contains_key(*key));
         let set = kept.filter_map(|key| Some((key.to_owned(), self.properties.get(key)?.clone())));
-        let mut kept = ProfileChange { set: set.collect(), ..ProfileChange::default() };
-        for key in lists.iter().filter(|_| principal == self.principal) {
-            if list_fingerprint(given, key).is_some_and(|list| self.replaced().any(|it| it == list))
-            {
-                match self.properties.get(*key) {
-                    Some(list) => drop(kept.set.insert((*key).to_owned(), list.clone())),
-                    None => drop(kept.remove.insert((*key).to_owned())),
-                }
-            }
-        }
+        let kept = ProfileChange { set: set.collect(), ..ProfileChange::default() };
         let mut properties = self.properties.clone();
         let former = properties.remove(GRANTED).unwrap_or_default();
         // A client may have chosen a property without a name.
         let former = former.split(' ').filter(|key| !key.is_empty());
-        for key in former.chain([EXPIRY_TIME, SIGNING_KEY, ASSIGNED, REPLACED]) {
+        for key in former.chain([EXPIRY_TIME, SIGNING_KEY, TOKEN_DIGEST, ASSIGNED]) {
             properties.remove(key);
         }
         properties.extend(given.clone());
+        // A client repeats a renewal whose answer was lost, which must not undo a controller's later change.
+        if given.get(TOKEN_DIGEST).is_some_and(|it| Some(it) == self.properties.get(TOKEN_DIGEST)) {
+            for key in lists.iter().filter(|key| given.contains_key(**key) && self.is_granted(key))
+            {
+                properties.remove(*key);
+                properties.extend(
+                    self.properties.get(*key).map(|list| ((*key).to_owned(), list.clone())),
+                );
+            }
+        }
         properties.insert("$Principal".to_owned(), principal.clone());
         let renewed = Self { principal, roles, properties, ..self.clone() }.sealed();
-        match kept.set.is_empty() && kept.remove.is_empty() {
+        match kept.set.is_empty() {
             true => renewed,
             false => renewed.changed_granting(&kept, lists).unwrap_or(renewed),
         }
@@ -261,25 +261,6 @@ impl Profile {
         self.properties.get(GRANTED).is_some_and(|keys| keys.split(' ').any(|it| it == key))
     }
 
-    fn replaced(&self) -> impl Iterator<Item = &str> {
-        self.properties.get(REPLACED).into_iter().flat_map(|lists| lists.split(' '))
-    }
-
-    /// The fingerprint of a list of the credentials, if this change is the first to replace it.
-    fn newly_replaced(&self, key: &str, change: &ProfileChange) -> Option<String> {
-        let differs = change.set.get(key).is_some_and(|it| Some(it) != self.properties.get(key));
-        let is_assigned = || {
-            self.properties.get(ASSIGNED).is_some_and(|keys| keys.split(' ').any(|it| it == key))
-        };
-        let is_recorded =
-            || self.replaced().filter_map(|it| it.rsplit_once('=')).any(|it| it.0 == key);
-        let is_first = (differs || change.remove.contains(key))
-            && self.is_granted(key)
-            && !is_assigned()
-            && !is_recorded();
-        is_first.then(|| list_fingerprint(&self.properties, key)).flatten()
-    }
-
     /// As [`Self::changed`], and the `lists` that the change sets become granted, even if the credentials had none.
     pub(crate) fn changed_granting(
         &self,
@@ -288,19 +269,11 @@ impl Profile {
     ) -> Option<Self> {
         let is_new = |key: &&String| lists.contains(key.as_str()) && !self.is_granted(key);
         let mut new = change.set.keys().filter(is_new).peekable();
-        let mut replaced: Vec<String> =
-            lists.iter().filter_map(|key| self.newly_replaced(key, change)).collect();
-        let has_new = new.peek().is_some();
-        if !has_new && replaced.is_empty() {
+        if new.peek().is_none() {
             return self.changed(change);
         }
         let mut granting = change.clone();
-        if !replaced.is_empty() {
-            replaced.extend(self.replaced().map(str::to_owned));
-            replaced.sort_unstable();
-            granting.set.insert(REPLACED.to_owned(), replaced.join(" "));
-        }
-        for property in [GRANTED, ASSIGNED].into_iter().filter(|_| has_new) {
+        for property in [GRANTED, ASSIGNED] {
             let keys = self.properties.get(property).into_iter().chain(new.clone());
             let keys: Vec<&str> = keys.map(String::as_str).collect();
             granting.set.insert(property.to_owned(), keys.join(" "));
@@ -323,9 +296,11 @@ impl Profile {
         self.roles.iter().try_for_each(|role| Limit::RoleNameBytes.check(role.len()))?;
         let counted = self.properties.keys().filter(|key| !BY_THE_CLUSTER.contains(&key.as_str()));
         Limit::Properties.check(counted.count())?;
-        for (key, value) in self.properties.iter().filter(|(key, _)| {
-            ![GRANTED, ASSIGNED, REPLACED].contains(&key.as_str()) && is_new(key)
-        }) {
+        for (key, value) in self
+            .properties
+            .iter()
+            .filter(|(key, _)| ![GRANTED, ASSIGNED].contains(&key.as_str()) && is_new(key))
+        {
             if lists.contains(key.as_str()) && self.is_granted(key) {
                 check_list(key, value)?;
             } else {
@@ -425,18 +400,13 @@ impl ProfileChange {
     }
 }
 
-/// Identifies a list together with the expiry of the token that states it. Handlers decide anew each time, and get no fingerprint.
-fn list_fingerprint(properties: &BTreeMap<String, String>, key: &str) -> Option<String> {
-    properties.get(SIGNING_KEY)?;
-    let stated = format!("{} {}", properties.get(EXPIRY_TIME)?, properties.get(key)?);
-    Some(format!("{key}={:016x}", xxhash_rust::xxh3::xxh3_64(stated.as_bytes())))
-}
-
 /// The properties that credentials give, with [`GRANTED`] if others are to take them away.
 #[must_use]
 pub fn granted(mut given: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let keys =
-        given.keys().map(String::as_str).filter(|key| ![EXPIRY_TIME, SIGNING_KEY].contains(key));
+    let keys = given
+        .keys()
+        .map(String::as_str)
+        .filter(|key| ![EXPIRY_TIME, SIGNING_KEY, TOKEN_DIGEST].contains(key));
     let keys = keys.collect::<Vec<_>>().join(" ");
     if !keys.is_empty() {
         given.insert(GRANTED.to_owned(), keys);

@@ -20,7 +20,7 @@ use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::logins::Logins;
 use quorate_domain::security::store::{Issuer, SYSTEM_HANDLER, SecurityStore};
 use quorate_domain::session::filter::{Filtered, roles_property};
-use quorate_domain::session::profile::{EXPIRY_TIME, GRANTED, SIGNING_KEY, granted};
+use quorate_domain::session::profile::{EXPIRY_TIME, GRANTED, SIGNING_KEY, TOKEN_DIGEST, granted};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
 use quorate_replication::ReadError;
@@ -355,6 +355,14 @@ impl Rules {
             token.identity(&self.store, (name, issuer), self.now_ms).map_err(denial)?;
         if self.level >= FeatureLevel::PROVIDERS {
             identity.properties.insert(SIGNING_KEY.to_owned(), key);
+            if self
+                .store
+                .list_properties()
+                .iter()
+                .any(|list| identity.properties.contains_key(*list))
+            {
+                identity.properties.insert(TOKEN_DIGEST.to_owned(), token.digest());
+            }
         }
         self.vouched_for(Shown::Token, identity)
     }

@@ -115,6 +115,12 @@ impl Fault {
 }
 
 impl<'a> Token<'a> {
+    /// Tells this token from others without disclosing it.
+    pub(in crate::session::credentials) fn digest(&self) -> String {
+        let digest = ring::digest::digest(&ring::digest::SHA256, self.signed.as_bytes());
+        format!("{:016x}", digest.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes))
+    }
+
     pub(in crate::session::credentials) fn parse(text: &'a str) -> Result<Self, Fault> {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(Fault::Length);
