@@ -111,6 +111,18 @@ impl Rights {
             && isolated.all(|path| self.assigned_at(path).is_some())
     }
 
+    /// Whether both rights give a permission at the same paths of a branch.
+    #[must_use]
+    pub fn agrees_in(&self, other: &Self, permission: PathPermission, branch: &str) -> bool {
+        let places = [self, other].into_iter().flat_map(|rights| {
+            let isolated = rights.shared.isolated.range(first_below(branch)..).map(String::as_str);
+            isolated
+                .take_while(|path| is_below(path, branch))
+                .chain(rights.assigned_below(branch).map(|it| it.0))
+        });
+        places.chain([branch]).all(|path| self.may(permission, path) == other.may(permission, path))
+    }
+
     /// Whether a permission is given at a path or at some path below it; the empty path is the whole tree.
     #[must_use]
     pub fn may_somewhere_in(&self, permission: PathPermission, branch: &str) -> bool {

@@ -49,6 +49,8 @@ class Backend:
                 await self.control(change={"add_roles" if self.is_guest else "remove_roles": ["GUEST"]})
             case "rule":
                 self.open_to_guests(room)
+            case "other rule":
+                self.cluster.apply(f'set "USER" path "other/{self.admin.commands}" permissions [READ_TOPIC]')
             case "tree":
                 rows = [{"filter": "all", "target": f"elsewhere/{room}"}]
                 await self.admin.command({"put_branch_mapping": {"branch": "other", "rows": rows}})
@@ -183,3 +185,6 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
     async def test_a_client_behind_too_many_changes_gets_a_reset(self) -> None:
         with self.assertRaisesRegex(AssertionError, "'reset'"):
             await self.check(1, ["list"] * 16 + ["role"] * 7 + ["rule"] * 60, is_away=False)
+
+    async def test_many_rules_for_other_branches_cause_no_reset(self) -> None:
+        await self.check(1, ["list"] * 16 + ["other rule"] * 40, is_away=False)

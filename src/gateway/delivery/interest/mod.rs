@@ -155,6 +155,17 @@ impl Interest {
         self.readable == other.readable
     }
 
+    /// Whether both may read the same topics in the branches that this interest selects or listens to.
+    pub(crate) fn reads_selected_as(&self, other: &Self) -> bool {
+        let all = Rights::all();
+        let [own, its] = [self, other].map(|it| it.readable.as_deref().unwrap_or(&all));
+        let selections = self.selected().chain(self.listeners.iter().map(|it| &*it.selections));
+        let selected =
+            selections.flat_map(Selections::scopes).flat_map(|it| it.1).filter(|it| it.select);
+        let branches: BTreeSet<String> = selected.flat_map(|it| it.selector.prefixes()).collect();
+        branches.iter().all(|branch| own.agrees_in(its, PathPermission::ReadTopic, branch))
+    }
+
     /// Both may read the same topics and see them at the same paths.
     #[must_use]
     pub fn has_access_of(&self, other: &Self) -> bool {

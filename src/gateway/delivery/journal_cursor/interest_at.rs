@@ -55,12 +55,16 @@ pub(crate) async fn interest_at(
     let profile = Arc::clone(own_profile.or(replaced_profile).unwrap_or(&newest));
 
     let (rights, is_exact) = rights_at(context, index, &profile).await;
-    let interest = current.clone().readable_by(&rights);
+    let mut interest = current.clone().readable_by(&rights);
     // The newest rules can replace unknown ones for a change of a list, but they must not apply to roles that the session has lost.
     let is_usable =
         profile.roles == newest.roles && (own_profile.is_some() || interest.reads_as(current));
     if !is_exact && !is_usable {
-        return None;
+        // Changes of the rules for other branches must not reset the session.
+        let is_elsewhere = profile.roles == newest.roles
+            && !matches!(event.effect, Effect::SelectionsChanged { .. })
+            && current.reads_selected_as(&interest);
+        interest = is_elsewhere.then(|| current.clone())?;
     }
     let tree = match trees.filter(|_| !changes.is_empty()) {
         None => newest_tree,
