@@ -52,6 +52,18 @@ pub struct PastTree {
 }
 
 impl SessionTrees {
+    /// The tree that these mappings give a session with this profile.
+    #[must_use]
+    pub fn of_profile(
+        &self,
+        session: SessionId,
+        profile: &Arc<Profile>,
+        store: &SecurityStore,
+    ) -> Option<Arc<SessionTree>> {
+        // No mapping depends on the node.
+        self.of(&FilteredSession { session, profile, node: Cow::Borrowed("") }, store)
+    }
+
     /// The tree of a session before these changes, the last of which led to these mappings and this profile. None: too
     /// many of them may have changed it. It may take milliseconds.
     #[must_use]
@@ -62,10 +74,7 @@ impl SessionTrees {
         changes: &[TreeChange],
         store: &SecurityStore,
     ) -> Option<PastTree> {
-        // No mapping depends on the node.
-        let tree_of = |trees: &Self, profile: &Arc<Profile>| {
-            trees.of(&FilteredSession { session, profile, node: Cow::Borrowed("") }, store)
-        };
+        let tree_of = |trees: &Self, profile| trees.of_profile(session, profile, store);
         let (mut trees, mut profile) = (self, profile);
         let mut past = PastTree { tree: tree_of(trees, profile), ..PastTree::default() };
         for change in changes.iter().rev() {

@@ -3,6 +3,7 @@
 import json
 import random
 import unittest
+import uuid
 from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
@@ -50,9 +51,9 @@ class Backend:
             case "rule":
                 self.open_to_guests(room)
             case "other rule":
-                self.cluster.apply(f'set "USER" path "other/{self.admin.commands}" permissions [READ_TOPIC]')
+                self.cluster.apply(f'set "USER" path "other/{uuid.uuid4()}" permissions [READ_TOPIC]')
             case "tree":
-                rows = [{"filter": "all", "target": f"elsewhere/{room}"}]
+                rows = [{"filter": "all", "target": f"elsewhere/{room}/{self.admin.commands}"}]
                 await self.admin.command({"put_branch_mapping": {"branch": "other", "rows": rows}})
             case "select":
                 self.selected.add(room)
@@ -103,23 +104,42 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
         page = self.enterContext(closing(WebSocket(self.cluster, user)))
         return await page.log_in(reconnect_timeout_ms=60_000, **hello)
 
+    async def stalled(self, rooms: str, *branches: str) -> tuple[WebSocket, Backend]:
+        """Returns a member of these rooms whose node has stopped sending."""
+        page = await self.page("ann")
+        backend = Backend(self.cluster, self.admin, page.welcome["session"], ROOMS)
+        for room in rooms:
+            await backend.act("list", room, "")
+        for branch in branches:
+            await page.subscribe(branch)
+        await self.await_live(page)
+        await self.stall()
+        return page, backend
+
+    async def await_live(self, page: WebSocket) -> dict[str, Any]:
+        await page.subscribe("marks")
+        await self.admin.publish("marks", b"first")
+        while (line := await page.read()).get("v") is None or "p" not in line:
+            if "bulk_end" in line:
+                await self.admin.publish("marks", str(self.admin.commands).encode())
+        return line
+
+    async def stall(self) -> None:
+        """The node stops sending when the client has not confirmed so much."""
+        for _ in range(5):
+            await self.admin.publish("marks", random.randbytes(300_000).hex().encode())
+
     async def check(self, seed: int, changes: Sequence[str], *, is_away: bool) -> None:
         await self.admin.command({"remove_topics": {"selector": "?(rooms|marks)//"}})
         page, choices = await self.page(f"user{seed}"), random.Random(seed)
         backend = Backend(self.cluster, self.admin, page.welcome["session"], "a" if "select" in changes else ROOMS)
         await page.command({"listen": {"listener": 1, "selector": "?rooms//", "select": True}})
         await page.subscribe(f"rooms/[{''.join(backend.selected)}]")
-        await page.subscribe("marks")
-        await self.admin.publish("marks", b"first")
-        while (line := await page.read()).get("v") is None or "p" not in line:
-            if "bulk_end" in line:
-                await self.admin.publish("marks", str(self.admin.commands).encode())
+        line = await self.await_live(page)
         if is_away:
             page.close()
         else:
-            # The node stops sending when the client has not confirmed so much.
-            for _ in range(5):
-                await self.admin.publish("marks", choices.randbytes(300_000).hex().encode())
+            await self.stall()
         actions = [*changes, *["publish", "publish", "add", "publish", "remove"] * 25]
         for action in choices.sample(actions, len(actions)):
             room = choices.choice(ROOMS)
@@ -186,5 +206,25 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
         with self.assertRaisesRegex(AssertionError, "'reset'"):
             await self.check(1, ["list"] * 16 + ["role"] * 7 + ["rule"] * 60, is_away=False)
 
-    async def test_many_rules_for_other_branches_cause_no_reset(self) -> None:
-        await self.check(1, ["list"] * 16 + ["other rule"] * 40, is_away=False)
+    async def test_many_rules_and_mappings_for_other_branches_cause_no_reset(self) -> None:
+        page, backend = await self.stalled("ab")
+        for number in range(12):
+            await backend.control(select={"scope": "", "selector": f"?rooms/a/{number}//", "select": True})
+            await backend.act("publish", "a", f"rooms/a/{number}")
+        for action in ["other rule", "tree"] * 20:
+            await backend.act(action, "a", "")
+        await self.admin.publish("marks", b"end")
+        self.assertEqual((await catch_up(page))[0], backend.messages)
+
+    async def test_a_newer_rule_never_applies_to_an_older_list(self) -> None:
+        page, backend = await self.stalled("a", "rooms")
+        for _ in range(17):
+            await backend.act("list", "b", "")
+        await backend.act("publish", "closed", "rooms/files/b")
+        await backend.act("list", "b", "")
+        self.cluster.apply('set "USER" template "rooms/files/{$Each Rooms}" permissions [SELECT_TOPIC READ_TOPIC]')
+        for _ in range(17):
+            await backend.act("other rule", "", "")
+        await self.admin.publish("marks", b"end")
+        with self.assertRaisesRegex(AssertionError, "'reset'"):
+            await catch_up(page)

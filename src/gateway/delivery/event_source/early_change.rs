@@ -96,7 +96,7 @@ impl EventSource {
         match found {
             Some(found) if found == *current => Verdict::Unchanged,
             Some(found) if !may_lack_values => Verdict::Changed(found),
-            _ if is_stateless || is_selection || !has_rules => Verdict::LeftToQueue,
+            _ if is_stateless || !has_rules => Verdict::LeftToQueue,
             _ => Verdict::Unknown,
         }
     }

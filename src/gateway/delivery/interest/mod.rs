@@ -155,15 +155,18 @@ impl Interest {
         self.readable == other.readable
     }
 
-    /// Whether both may read the same topics in the branches that this interest selects or listens to.
-    pub(crate) fn reads_selected_as(&self, other: &Self) -> bool {
+    /// Whether both see and may read the same topics in the branches that this interest selects or listens to.
+    pub(crate) fn has_selected_access_of(&self, other: &Self) -> bool {
         let all = Rights::all();
         let [own, its] = [self, other].map(|it| it.readable.as_deref().unwrap_or(&all));
         let selections = self.selected().chain(self.listeners.iter().map(|it| &*it.selections));
-        let selected =
-            selections.flat_map(Selections::scopes).flat_map(|it| it.1).filter(|it| it.select);
-        let branches: BTreeSet<String> = selected.flat_map(|it| it.selector.prefixes()).collect();
+        let entries = selections.flat_map(Selections::scopes).flat_map(|it| it.1);
+        let selectors: Vec<_> = entries.filter(|it| it.select).map(|it| &it.selector).collect();
+        let branches: BTreeSet<String> = selectors.iter().flat_map(|it| it.prefixes()).collect();
+        let ranges = PathRange::merged(selectors.iter().flat_map(|it| it.ranges()).collect());
+        let moved = SessionTree::differences(self.tree.as_deref(), other.tree.as_deref());
         branches.iter().all(|branch| own.agrees_in(its, PathPermission::ReadTopic, branch))
+            && PathRange::in_both(&ranges, &PathRange::merged(moved)).is_empty()
     }
 
     /// Both may read the same topics and see them at the same paths.

@@ -27,6 +27,11 @@ pub(crate) async fn interest_at(
     event: &Event,
     current: &Interest,
 ) -> Option<Interest> {
+    // A deselection loses nothing if it waits for the queued change of interest.
+    if matches!(&event.effect, Effect::SelectionsChanged { change, .. } if added_scope(change).is_none())
+    {
+        return Some(current.clone());
+    }
     let index = event.position.index;
     let view = context.replication.shared_view();
     let record = view.session(session)?;
@@ -54,34 +59,31 @@ pub(crate) async fn interest_at(
     });
     let profile = Arc::clone(own_profile.or(replaced_profile).unwrap_or(&newest));
 
-    let (rights, is_exact) = rights_at(context, index, &profile).await;
-    let mut interest = current.clone().readable_by(&rights);
-    // The newest rules can replace unknown ones for a change of a list, but they must not apply to roles that the session has lost.
-    let is_usable =
-        profile.roles == newest.roles && (own_profile.is_some() || interest.reads_as(current));
-    if !is_exact && !is_usable {
-        // Changes of the rules for other branches must not reset the session.
-        let is_elsewhere = profile.roles == newest.roles
-            && !matches!(event.effect, Effect::SelectionsChanged { .. })
-            && current.reads_selected_as(&interest);
-        interest = is_elsewhere.then(|| current.clone())?;
-    }
-    let tree = match trees.filter(|_| !changes.is_empty()) {
-        None => newest_tree,
+    let (rights, are_rules_known) = rights_at(context, index, &profile).await;
+    let (tree, is_tree_known) = match trees.filter(|_| !changes.is_empty()) {
+        None => (newest_tree, true),
         Some(trees) => {
             let store =
                 context.replication.shared_view().configuration().security().store().clone();
-            let undo = move || trees.before(session, &newest, &changes, &store);
-            context.supervisor.blocking("session tree", undo).await.ok()??.tree
+            let undo = move || match trees.before(session, &newest, &changes, &store) {
+                Some(past) => (past.tree, true),
+                None => (trees.of_profile(session, &profile, &store), false),
+            };
+            context.supervisor.blocking("session tree", undo).await.ok()?
         }
     };
-    let interest = interest.in_tree(tree);
-    match &event.effect {
+    let selected = match &event.effect {
         Effect::SelectionsChanged { change, .. } => {
-            with_selection(interest, change, &later, &selections)
+            with_selection(current.clone(), change, &later, &selections)?
         }
-        _ => Some(interest),
+        _ => current.clone(),
+    };
+    let found = selected.clone().readable_by(&rights).in_tree(tree);
+    if are_rules_known && is_tree_known {
+        return Some(found);
     }
+    // Newer rules and mappings must not apply to older events. They only show whether the selected branches are affected.
+    selected.has_selected_access_of(&found).then_some(selected)
 }
 
 /// The rights of a profile after a command, and whether the rules of that time are known. Otherwise the newest rules apply.
@@ -153,17 +155,22 @@ async fn later_effects(
     Some(effects)
 }
 
-/// Adds what a change has selected. A deselection loses nothing if it waits for the queued change of interest.
+/// The scope to which a change has added an entry.
+fn added_scope(change: &InterestChange) -> Option<&str> {
+    match (change.part(), change.scope_change().parts()) {
+        (ChangedPart::Scope(scope), (_, true)) => Some(scope),
+        _ => None,
+    }
+}
+
+/// Adds what a change has selected.
 fn with_selection(
     interest: Interest,
     change: &InterestChange,
     later: &[Effect],
     newest: &Selections,
 ) -> Option<Interest> {
-    let (ChangedPart::Scope(scope), (_, true)) = (change.part(), change.scope_change().parts())
-    else {
-        return Some(interest);
-    };
+    let scope = added_scope(change)?;
     let of_scope = later.iter().filter_map(|effect| match effect {
         Effect::SelectionsChanged { change: other, .. } if other.part() == change.part() => {
             Some(other.scope_change())
