@@ -7,6 +7,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::context::GatewayLimits;
 use crate::context::fair_semaphore::FairSemaphore;
 use crate::session::network_permits::NetworkPermits;
+use crate::session::open::waiting_login::LoginUsers;
 use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
 use quorate_domain::limits::{COMMAND_BYTES_MAX, Exceeded, FairShare, Limit, MISSING_TOPICS_MAX};
@@ -22,6 +23,7 @@ const EXPENSIVE_FETCHES_MAX: usize = 1;
 #[derive(Debug)]
 pub struct Permits {
     pub handshakes: Arc<NetworkPermits>,
+    pub(crate) login_users: LoginUsers,
     /// For writing to a bulk stream.
     pub(crate) bulk: FairSemaphore,
     /// For rows that wait to be sent on bulk streams.
@@ -48,6 +50,7 @@ impl Permits {
     pub(super) fn new(limits: &GatewayLimits) -> Self {
         Self {
             handshakes: NetworkPermits::new(limits.handshakes_max),
+            login_users: LoginUsers::default(),
             bulk: FairSemaphore::new(limits.bulk_streams),
             unread_results: SharedPool::default(),
             unread_results_max: limits.fetches_unsent as u64,

@@ -33,6 +33,7 @@ use quorate_gateway::session::open::by_client_id::{
     self, Arrival, Departure, Identified, Identity,
 };
 use quorate_gateway::session::open::precondition::{Candidate, Precondition};
+use quorate_gateway::session::open::waiting_login::WaitingLogin;
 use quorate_gateway::session::open::{ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::tcp::{ABANDONED_AFTER, QUEUE_TIMEOUT};
@@ -41,6 +42,7 @@ use quorate_protocol::handshake::{Credentials, Hello};
 use quorate_protocol::{ErrorCode, VERSION};
 use quorate_runtime::clock::milliseconds;
 use quorate_runtime::telemetry::metrics;
+use quorate_transport::ConnectionPermit;
 
 /// The largest packet of a client that has a session.
 pub(super) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
@@ -79,6 +81,7 @@ pub(super) async fn open(
     front: &MqttFront,
     socket: &mut Socket,
     client: &ClientAddress,
+    permit: &ConnectionPermit,
 ) -> Result<Accepted, OpenRefused> {
     let deadline = context.clock.now() + context.limits.handshake_timeout;
     let late = || OpenRefused::new(ErrorCode::HelloTimeout, "no CONNECT arrived in time");
@@ -146,7 +149,7 @@ pub(super) async fn open(
     let accepted = tokio::select! {
         biased;
         never = watch(socket, &departure) => match never {},
-        accepted = accept(context, front, client, format, connect, deadline, &departure) => accepted,
+        accepted = accept(context, front, (client, permit), format, connect, deadline, &departure) => accepted,
     };
     let mut accepted = accepted.map_err(|(reason, refusal)| {
         refuse(socket, version, reason, refusal, format.packet_bytes_max)
@@ -172,7 +175,7 @@ async fn watch(socket: &mut Socket, departure: &OnceLock<Departure>) -> Infallib
 async fn accept(
     context: &Arc<GatewayContext>,
     front: &MqttFront,
-    client: &ClientAddress,
+    (client, permit): (&ClientAddress, &ConnectionPermit),
     format: Format,
     connect: Box<Connect>,
     deadline: Instant,
@@ -226,7 +229,7 @@ async fn accept(
         true => Err(OpenRefused::new(ErrorCode::NotConnected, "the client closed the connection")),
         false => will::check(context, front, refusal_log, &connect, it),
     };
-    let opened = open_session(context, client, &hello, identity, &check, deadline).await;
+    let opened = open_session(context, client, permit, &hello, identity, &check, deadline).await;
     let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
         use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken, NotConnected};
         match code {
@@ -355,6 +358,7 @@ fn hello_of(
 async fn open_session(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
+    connection: &ConnectionPermit,
     hello: &Hello,
     identity: Identity<'_>,
     check: Precondition<'_>,
@@ -366,25 +370,30 @@ async fn open_session(
         message_bytes_max: PACKET_BYTES_MAX,
     };
     let login = context.replication.waiting_clients().login();
+    let waiting = WaitingLogin::new(context, connection, client, &hello.credentials);
+    let check = &|candidate: Candidate<'_>| {
+        waiting.identify(candidate);
+        check(candidate)
+    };
     let mut renewed = None;
     loop {
         let identity =
             Identity { arrival: renewed.as_ref().unwrap_or(identity.arrival), ..identity };
         let since = context.clock.now();
-        let permit = context
-            .permits
-            .handshakes
-            .take_in_turn(client, login_key(&hello.credentials), QUEUE_TIMEOUT)
-            .await;
+        let key = login_key(&hello.credentials);
+        let turn = context.permits.handshakes.take_in_turn(client, key, QUEUE_TIMEOUT);
+        let permit = waiting.await_turn(turn).await;
         deadline += context.clock.since(since);
         let permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
         })?;
-        match by_client_id::open(context, client, hello, identity, check, front, deadline).await {
-            Err(OpenRefused { code: ErrorCode::ClientIdBusy, .. })
-                if context.clock.now() + 2 * TAKEOVER_PAUSE < deadline => {}
-            opened => return opened.inspect(|_| login.admitted()),
-        }
+        let opened =
+            by_client_id::open(context, client, hello, identity, check, front, deadline).await;
+        let may_retry = matches!(opened, Err(OpenRefused { code: ErrorCode::ClientIdBusy, .. }))
+            && context.clock.now() + 2 * TAKEOVER_PAUSE < deadline;
+        let Some(_aside) = may_retry.then(|| waiting.step_aside()).flatten() else {
+            return opened.inspect(|_| login.admitted());
+        };
         drop(permit);
         tokio::time::sleep(TAKEOVER_PAUSE).await;
         // The runs of a script wait here for each other, which is no sign that a device has given up.

@@ -170,7 +170,7 @@ async fn connect(
     let certificate = device.map(ClientCertificate::Device);
     let client = ClientAddress { remote, network: permit.network_of(remote), certificate };
     let opened = tokio::select! {
-        opened = handshake::open(context, front, &mut socket, &client) => opened,
+        opened = handshake::open(context, front, &mut socket, &client, permit) => opened,
         () = stop.stopped() => return None,
     };
     let refusal = match opened {

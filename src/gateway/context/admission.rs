@@ -343,6 +343,16 @@ impl GatewayContext {
         self.reader_budget().state_bytes().max(self.replication.shared_view().state_bytes())
     }
 
+    pub(crate) fn try_slot(
+        &self,
+        principal: &str,
+        entitlement: Entitlement,
+        kind: ConnectionKind,
+        replaces: bool,
+    ) -> Result<ConnectionSlot, Exceeded> {
+        self.admission.take(principal, entitlement, kind, replaces, self.present_state_bytes())
+    }
+
     /// Counts a connection. One that `replaces` another connection to this node is always admitted.
     ///
     /// # Errors
@@ -354,9 +364,7 @@ impl GatewayContext {
         kind: ConnectionKind,
         replaces: bool,
     ) -> Result<ConnectionSlot, OpenRefused> {
-        let entitlement = self.entitlement(principal, roles);
-        let state_bytes = self.present_state_bytes();
-        self.admission.take(principal, entitlement, kind, replaces, state_bytes).map_err(
+        self.try_slot(principal, self.entitlement(principal, roles), kind, replaces).map_err(
             |exceeded| {
                 metrics::limit_exceeded(exceeded.limit);
                 OpenRefused::new(

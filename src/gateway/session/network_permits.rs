@@ -2,8 +2,8 @@
 //! networks.
 //!
 //! No network holds more than a share of those that are free, so that a client from another network always
-//! finds one. Within a network, only one login for each set of credentials and for each connection is in the queue. So a user
-//! who starts thousands of logins delays a neighbour by one.
+//! finds one. Within a network, only one login for each set of credentials and for each connection is in the queue, so users
+//! take turns however many logins each of them starts.
 
 use std::hash::{BuildHasher, Hash};
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +20,8 @@ use quorate_runtime::rate_limit::NetworkQueues;
 const SHARE: usize = 8;
 /// Clients of one network that wait for a permit.
 const QUEUED_PER_NETWORK_MAX: usize = 4_096;
+/// Logins with the same credentials that wait. A fleet can have so many behind one address.
+const QUEUED_PER_CREDENTIALS_MAX: usize = 16_384;
 /// Sessions that are being opened for HTTP requests with the same credentials. A request is much cheaper for its client than a
 /// connection, and its login takes a worker's time before its user is known.
 const HTTP_OPENINGS_MAX: usize = 16;
@@ -74,7 +76,7 @@ impl NetworkPermits {
             max,
             taken: Mutex::default(),
             queues,
-            by_credentials: NetworkQueues::new(QUEUED_PER_NETWORK_MAX),
+            by_credentials: NetworkQueues::new(QUEUED_PER_CREDENTIALS_MAX),
             by_connection: NetworkQueues::new(QUEUED_PER_NETWORK_MAX),
             http_openings: NetworkQueues::new(QUEUED_PER_NETWORK_MAX).with_turns(HTTP_OPENINGS_MAX),
             hasher: Keyed::default(),
@@ -117,6 +119,10 @@ impl NetworkPermits {
         Some((permits, place))
     }
 
+    pub(crate) fn digest(&self, client: &ClientAddress, key: impl Hash) -> u64 {
+        self.hasher.hash_one((client.network, &client.certificate, key))
+    }
+
     /// Waits for a permit, for `patience` at most. Logins with different keys take turns. Cancel-safe.
     pub async fn take_in_turn(
         self: &Arc<Self>,
@@ -125,7 +131,7 @@ impl NetworkPermits {
         patience: Duration,
     ) -> Option<NetworkPermit> {
         let network = client.network;
-        let key = self.hasher.hash_one((network, &client.certificate, key));
+        let key = self.digest(client, key);
         if !self.queues.has_waiting(network)
             && !self.by_credentials.has_waiting(key)
             && let Some(permit) = self.take(network)
