@@ -16,12 +16,14 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::ConnectInfo;
 use axum::http::{HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse as _, Response};
+use futures::FutureExt as _;
 use hyper::Request;
 use hyper::body::{Body as _, Incoming};
 use hyper::rt::Executor;
@@ -30,10 +32,11 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use crate::WebContext;
-use crate::client_stream::request_memory::RequestMemory;
+use crate::client_stream::request_memory::{self, RequestMemory};
 use crate::client_stream::{BODIES_MAX, ClientConnection, ClientWatcher};
 use crate::origin::Encryption;
 use crate::problem::Problem;
@@ -124,6 +127,7 @@ struct Server {
     context: Arc<WebContext>,
     router: Router,
     tls: Option<TlsAcceptor>,
+    request_lines: Arc<Semaphore>,
 }
 
 /// One client, for the requests that it sends.
@@ -131,6 +135,8 @@ struct Server {
 struct Client {
     remote: SocketAddr,
     connection: Arc<ClientConnection>,
+    /// Whether the response to the newest request is a refusal that needs no task.
+    is_refusing: Arc<AtomicBool>,
 }
 
 /// Accepts until the gateway stops; each connection has a task.
@@ -139,10 +145,15 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
     let (gateway, endpoint) = (Arc::clone(&context.gateway), context.endpoint.clone());
     // The port carries MQTT too, over WebSocket.
     let tls = tls.map(|tls| tls.acceptor(gateway.limits.mqtt.tls_version_min, None));
-    let server = Arc::new(Server { context, router, tls });
+    let request_lines = Arc::new(Semaphore::new(request_memory::ALL_LINES_BYTES));
+    let server = Arc::new(Server { context, router, tls, request_lines });
     let serve = |stream, TcpClient { remote, permit, placement }| {
         let connection = Arc::new(ClientConnection::new(permit).placed(placement));
-        serve(Arc::clone(&server), stream, Client { remote, connection })
+        serve(
+            Arc::clone(&server),
+            stream,
+            Client { remote, connection, is_refusing: Arc::default() },
+        )
     };
     tcp::accept(gateway, endpoint, listener, "web client", serve).await;
 }
@@ -194,7 +205,8 @@ impl Server {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let (gateway, known) = (&self.context.gateway, Arc::clone(&client.connection));
-        let http = http2(&gateway.supervisor, gateway.limits.body_timeout);
+        let is_refusing = Arc::clone(&client.is_refusing);
+        let http = http2(&gateway.supervisor, gateway.limits.body_timeout, is_refusing);
         let connection = http.serve_connection(TokioIo::new(stream), self.service(client));
         run_connection(gateway, &known, connection, |it| it.graceful_shutdown()).await;
     }
@@ -212,6 +224,7 @@ impl Server {
     + use<> {
         let router = TowerToHyperService::new(self.router.clone());
         let web = Arc::clone(&self.context);
+        let request_lines = Arc::clone(&self.request_lines);
         service_fn(move |mut request: Request<Incoming>| {
             client.connection.begin_request(false);
             let has_host = has_one_host(&request);
@@ -233,21 +246,38 @@ impl Server {
                 upgrade.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
             let memory = (version == Version::HTTP_2).then(|| {
                 let body_bytes = request.body().size_hint().upper().unwrap_or(u64::MAX);
-                let memory = RequestMemory::new(
+                let window_bytes = body_bytes.min(UNREAD_BYTES_MAX.into()) as usize;
+                let head_bytes = head_bytes(&request);
+                let memory = RequestMemory::admit(
                     &connection,
-                    body_bytes.min(UNREAD_BYTES_MAX.into()) as usize,
-                );
+                    &request_lines,
+                    &gateway,
+                    remote.ip(),
+                    head_bytes,
+                    window_bytes,
+                )?;
                 request.extensions_mut().insert(Arc::clone(&memory));
-                memory
+                Ok(memory)
             });
-            let answering = has_host.then(|| router.call(request));
+            let memory = memory.transpose();
+            client.is_refusing.store(memory.is_err(), Ordering::Relaxed);
+            let router = router.clone();
             async move {
+                let memory = match memory {
+                    Ok(memory) => memory,
+                    Err(exceeded) => return Ok(request_memory::refusal(exceeded)),
+                };
+                if let Some(memory) = &memory
+                    && let Err(exceeded) = memory.await_turn(&connection).await
+                {
+                    return Ok(request_memory::refusal(exceeded));
+                }
                 // Over HTTP/2 a client could begin again at once on the same connection.
                 if let Some(left) = connection.request_pause() {
                     gateway.shutdown.pause(left).await;
                 }
-                let mut response = if let Some(answering) = answering {
-                    answering.await?
+                let mut response = if has_host {
+                    router.call(request).await?
                 } else {
                     metrics::web_request_failed(StatusCode::BAD_REQUEST.as_u16());
                     let text = "a request must have exactly one Host header";
@@ -267,7 +297,7 @@ impl Server {
                     }
                 }
                 if let Some(memory) = memory {
-                    response = memory.attach(response, &connection, &gateway, remote.ip()).await;
+                    response = memory.attach(response);
                 }
                 Ok::<_, Infallible>(response)
             }
@@ -281,17 +311,27 @@ struct Requests {
     supervisor: Supervisor,
     /// How long a part of an answer waits until its client reads it.
     unread_timeout: Duration,
+    is_refusing: Arc<AtomicBool>,
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Requests {
     fn execute(&self, request: F) {
+        // Refusals that wait for a worker would take memory that nothing counts.
+        let mut request = Box::pin(request);
+        if self.is_refusing.load(Ordering::Relaxed) && request.as_mut().now_or_never().is_some() {
+            return;
+        }
         self.supervisor.spawn("web request", unread::answer(request, self.unread_timeout));
     }
 }
 
 /// HTTP/2 with its limits.
-fn http2(supervisor: &Supervisor, unread_timeout: Duration) -> http2::Builder<Requests> {
-    let requests = Requests { supervisor: supervisor.clone(), unread_timeout };
+fn http2(
+    supervisor: &Supervisor,
+    unread_timeout: Duration,
+    is_refusing: Arc<AtomicBool>,
+) -> http2::Builder<Requests> {
+    let requests = Requests { supervisor: supervisor.clone(), unread_timeout, is_refusing };
     let mut http = http2::Builder::new(requests);
     http.timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
@@ -300,6 +340,16 @@ fn http2(supervisor: &Supervisor, unread_timeout: Duration) -> http2::Builder<Re
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buf_size(BUFFER_BYTES_MAX);
     http
+}
+
+fn head_bytes(request: &Request<Incoming>) -> usize {
+    let target = request.uri().path_and_query().map_or(0, |it| it.as_str().len());
+    target
+        + request
+            .headers()
+            .iter()
+            .map(|(name, value)| name.as_str().len() + value.len())
+            .sum::<usize>()
 }
 
 /// Two parts of a way to the node could each go by another one of several hosts (RFC 9112, 3.2). Before HTTP/1.1 there may be
@@ -383,7 +433,7 @@ mod tests {
     async fn bodies_that_wait_leave_room_for_others_on_their_connection() {
         let (mut client, stream) = tokio::io::duplex(BUFFER_BYTES_MAX);
         let waits = |_: Request<Incoming>| std::future::pending::<Result<Response, Infallible>>();
-        let http = http2(&Supervisor::new("test"), UNREAD_TIMEOUT);
+        let http = http2(&Supervisor::new("test"), UNREAD_TIMEOUT, Arc::default());
         let connection = http.serve_connection(TokioIo::new(stream), service_fn(waits));
         let windows = async {
             client.write_all(PREFACE).await.unwrap();
@@ -418,7 +468,7 @@ mod tests {
         let (mut client, stream) = tokio::io::duplex(BUFFER_BYTES_MAX);
         client.write_all(&[PREFACE, REQUEST].concat()).await.unwrap();
         let supervisor = Supervisor::new("test");
-        let http = http2(&supervisor, UNREAD_TIMEOUT);
+        let http = http2(&supervisor, UNREAD_TIMEOUT, Arc::default());
         let connection = http.serve_connection(TokioIo::new(stream), service_fn(fail));
         tokio::select! {
             exit = supervisor.exit_requested() => assert_eq!(exit.code, ExitCode::POISONED),

@@ -43,7 +43,8 @@ pub(super) struct ClientConnection {
     bodies: Arc<Semaphore>,
     /// The one request whose memory is part of the cost of the connection.
     free_request: Arc<Semaphore>,
-    free_responses: Arc<Semaphore>,
+    request_places: Arc<Semaphore>,
+    request_line: Arc<Semaphore>,
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
     /// Counts it for the principal of its first request.
@@ -64,7 +65,8 @@ impl ClientConnection {
             refused_at: Mutex::default(),
             bodies,
             free_request: Arc::new(Semaphore::new(1)),
-            free_responses: Arc::new(Semaphore::new(request_memory::FREE_RESPONSES)),
+            request_places: Arc::new(Semaphore::new(request_memory::PLACES)),
+            request_line: Arc::new(Semaphore::new(request_memory::LINE_BYTES)),
             reads_last: AtomicBool::new(false),
             slot: OnceLock::new(),
             gives_way: Arc::default(),

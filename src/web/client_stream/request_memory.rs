@@ -1,12 +1,12 @@
 //! Counts the parallel requests of an HTTP/2 connection until their responses have been sent.
 //!
-//! A route that serves topics charges its principal before it acts. All other responses are small or static, and are charged to
-//! the client's address. If somebody else at that address has used its share, a client that reads its responses gets them in turn.
-//! Only a response without a body cannot be left unread, so that is the last resort.
+//! A request counts for the client's address from its arrival. A route that serves topics charges its principal instead, before it
+//! acts. If somebody else at that address has used its share, the requests of a connection take turns at a few places. Only a
+//! response without a body cannot be left unread, so that is the last resort.
 
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::ClientConnection;
 use crate::problem::Problem;
-use quorate_domain::limits::ClientClass;
+use quorate_domain::limits::{ClientClass, Exceeded};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::memory_claim::MemoryClaim;
 use quorate_protocol::ErrorCode;
@@ -28,19 +28,35 @@ use quorate_runtime::memory::Holder;
 
 /// A request with its task, and the pieces of its response that wait in the connection.
 const REQUEST_BYTES: usize = 64 * 1024;
+/// A request that waits for its login, without its head and its body.
+const UNCHARGED_BYTES: usize = 24 * 1024;
+/// A request whose handler has not begun, without its head.
+const UNSTARTED_BYTES: usize = 2 * 1024;
 const SMALL_RESPONSE_BYTES: usize = 8 * 1024;
-/// The small responses that are part of the cost of a connection, so that a refused client learns the reason.
-pub(super) const FREE_RESPONSES: usize = 4;
-/// How long a further response waits for one of these places. It is not counted meanwhile, so the time has to be short.
-const TURN_TIMEOUT: Duration = Duration::from_millis(250);
+/// The requests without a principal that are part of the cost of a connection, so that a refused client learns the reason.
+pub(super) const PLACES: usize = 4;
+/// The memory of the requests that wait for one of these places. It is enough for all files of the console.
+pub(super) const LINE_BYTES: usize = 96 * 1024;
+/// The same limit for all connections together.
+pub(crate) const ALL_LINES_BYTES: usize = 2 * 1024 * 1024;
+const TURN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Handlers find it among the extensions of a request over HTTP/2.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
     /// The most of the request's body that can arrive unread.
     window_bytes: usize,
-    free: OnceLock<OwnedSemaphorePermit>,
-    claim: OnceLock<MemoryClaim>,
+    cover: Mutex<Cover>,
+}
+
+/// What a request counts for.
+#[derive(Debug)]
+enum Cover {
+    Connection { _only_request: OwnedSemaphorePermit },
+    Principal { _claim: MemoryClaim },
+    Address(MemoryClaim),
+    Place { _place: OwnedSemaphorePermit },
+    Line { _bytes: (OwnedSemaphorePermit, OwnedSemaphorePermit), exceeded: Exceeded },
 }
 
 struct Counted<T> {
@@ -49,69 +65,81 @@ struct Counted<T> {
 }
 
 impl RequestMemory {
-    pub(crate) fn new(connection: &ClientConnection, window_bytes: usize) -> Arc<Self> {
-        let free = Arc::clone(&connection.free_request).try_acquire_owned();
-        Arc::new(Self {
-            window_bytes,
-            free: free.map(OnceLock::from).unwrap_or_default(),
-            claim: OnceLock::new(),
-        })
+    /// Counts a request that has just arrived.
+    pub(crate) fn admit(
+        connection: &ClientConnection,
+        all_lines: &Arc<Semaphore>,
+        gateway: &Arc<GatewayContext>,
+        client: IpAddr,
+        head_bytes: usize,
+        window_bytes: usize,
+    ) -> Result<Arc<Self>, Exceeded> {
+        let take = |semaphore, count: usize| {
+            Semaphore::try_acquire_many_owned(Arc::clone(semaphore), count as u32).ok()
+        };
+        let of_address = || {
+            // No principal has a name that begins with a zero byte.
+            let holder =
+                Holder { class: ClientClass::EndUser, principal: format!("\0{client}").into() };
+            let mut claim = MemoryClaim::new(gateway, holder);
+            claim.resize(UNCHARGED_BYTES + head_bytes + window_bytes).map(|()| claim)
+        };
+        let cover = if let Some(permit) = take(&connection.free_request, 1) {
+            Cover::Connection { _only_request: permit }
+        } else if let Some(permit) = take(&connection.request_places, 1) {
+            Cover::Place { _place: permit }
+        } else {
+            of_address().map(Cover::Address).or_else(|exceeded| {
+                let [own, common] = [&connection.request_line, all_lines]
+                    .map(|line| take(line, UNSTARTED_BYTES + head_bytes));
+                own.zip(common).map(|bytes| Cover::Line { _bytes: bytes, exceeded }).ok_or(exceeded)
+            })?
+        };
+        Ok(Arc::new(Self { window_bytes, cover: Mutex::new(cover) }))
+    }
+
+    /// Waits until the request may begin.
+    pub(crate) async fn await_turn(&self, connection: &ClientConnection) -> Result<(), Exceeded> {
+        let Cover::Line { exceeded, .. } = *self.cover() else { return Ok(()) };
+        let place = timeout(TURN_TIMEOUT, Arc::clone(&connection.request_places).acquire_owned());
+        let place = place.await.ok().and_then(Result::ok).ok_or(exceeded)?;
+        *self.cover() = Cover::Place { _place: place };
+        Ok(())
     }
 
     /// Counts the request by an empty claim of its principal.
-    pub(crate) fn charge(&self, claim: MemoryClaim) -> Result<(), Problem> {
-        self.cover(claim, REQUEST_BYTES + self.window_bytes)
-    }
-
-    fn is_covered(&self) -> bool {
-        self.free.get().is_some() || self.claim.get().is_some()
-    }
-
-    fn cover(&self, mut claim: MemoryClaim, bytes: usize) -> Result<(), Problem> {
-        if !self.is_covered() {
+    pub(crate) fn charge(&self, mut claim: MemoryClaim) -> Result<(), Problem> {
+        let mut cover = self.cover();
+        if !matches!(*cover, Cover::Connection { .. } | Cover::Principal { .. }) {
             claim
-                .resize(bytes)
+                .resize(REQUEST_BYTES + self.window_bytes)
                 .map_err(|exceeded| Problem::new(ErrorCode::TooManyRequests, exceeded))?;
-            self.claim.get_or_init(|| claim);
+            *cover = Cover::Principal { _claim: claim };
         }
         Ok(())
     }
 
     /// Keeps the request counted for as long as any part of its response exists.
-    pub(crate) async fn attach(
-        self: Arc<Self>,
-        response: Response,
-        connection: &ClientConnection,
-        gateway: &Arc<GatewayContext>,
-        client: IpAddr,
-    ) -> Response {
+    pub(crate) fn attach(self: Arc<Self>, response: Response) -> Response {
         if response.body().is_end_stream() {
             return response;
         }
-        if !self.is_covered() {
-            // No principal has a name that begins with a zero byte.
-            let holder =
-                Holder { class: ClientClass::EndUser, principal: format!("\0{client}").into() };
-            let free = || Arc::clone(&connection.free_responses);
-            if let Ok(permit) = free().try_acquire_owned() {
-                self.free.get_or_init(|| permit);
-            } else if let Err(problem) =
-                self.cover(MemoryClaim::new(gateway, holder), SMALL_RESPONSE_BYTES)
-            {
-                let Ok(Ok(permit)) = timeout(TURN_TIMEOUT, free().acquire_owned()).await else {
-                    let mut refusal = if response.status().is_success() {
-                        problem.into_response()
-                    } else {
-                        response
-                    };
-                    refusal.headers_mut().remove(header::CONTENT_LENGTH);
-                    return refusal.map(|_| Body::empty());
-                };
-                self.free.get_or_init(|| permit);
-            }
+        if let Cover::Address(claim) = &mut *self.cover() {
+            let _cannot_fail = claim.resize(SMALL_RESPONSE_BYTES);
         }
         response.map(|content| Body::new(Counted { content, memory: self }))
     }
+
+    fn cover(&self) -> MutexGuard<'_, Cover> {
+        self.cover.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The response to a request for which there is no room.
+pub(crate) fn refusal(exceeded: Exceeded) -> Response {
+    let mut refusal = Problem::new(ErrorCode::TooManyRequests, exceeded).into_response();
+    refusal.headers_mut().remove(header::CONTENT_LENGTH);
+    refusal.map(|_| Body::empty())
 }
 
 impl HttpBody for Counted<Body> {

@@ -1,15 +1,20 @@
-"""One end user starts thousands of logins over HTTP/2, and a neighbour at the same address logs in meanwhile."""
+"""One end user starts thousands of logins, and a neighbour at the same address logs in meanwhile."""
 
 import asyncio
 import time
 from contextlib import closing
+from typing import Any
 
 from crowds.clients import Mqtt
-from crowds.http2 import HEADERS, WIDE_WINDOW, restart_with_tls, send_requests
+from crowds.http2 import GROWTH_MIB_MAX, HEADERS, WIDE_WINDOW, restart_with_tls, send_requests
 from crowds.nodes import Checks, Cluster
+from crowds.shares import SMALL_NODE
 
 # Together they are more than the 4,096 logins that may wait for one address.
 CONNECTIONS, STREAMS = 60, 100
+MANY_CONNECTIONS = 200
+# They are more than the 512 unauthenticated connections of one address.
+CLONES, CLONES_S = 600, 8
 # In a common queue, the neighbour would wait for most of the flood. A share does not depend on the machine's speed.
 WAITED_SHARE_MAX = 0.5
 
@@ -26,13 +31,10 @@ async def open_streams(cluster: Cluster, writers: list[asyncio.StreamWriter]) ->
         answered += head[3] == HEADERS
 
 
-async def login_flood(cluster: Cluster) -> None:
-    restart_with_tls(cluster)
+async def check_neighbour(cluster: Cluster, flood: asyncio.Future[Any]) -> None:
     (neighbour,) = cluster.users(1)
-    writers: list[asyncio.StreamWriter] = []
     waits: list[float] = []
     began = time.monotonic()
-    flood = asyncio.gather(*(open_streams(cluster, writers) for _ in range(CONNECTIONS)))
     while not flood.done():
         start = time.monotonic()
         with closing(Mqtt(cluster, neighbour)) as client:
@@ -41,10 +43,42 @@ async def login_flood(cluster: Cluster) -> None:
         await asyncio.sleep(0.05)
     await flood
     flood_s = time.monotonic() - began
-    for writer in writers:
-        writer.close()
     print(f"       {len(waits)} logins have waited for up to {max(waits):.1f} s in a flood of {flood_s:.1f} s.")
     assert max(waits) < WAITED_SHARE_MAX * flood_s, "the neighbour has waited behind the flood"
 
 
-CHECKS: Checks = {"login_flood": (login_flood, {})}
+async def stream_flood(connections: int, cluster: Cluster) -> None:
+    writers: list[asyncio.StreamWriter] = []
+    await check_neighbour(cluster, asyncio.gather(*(open_streams(cluster, writers) for _ in range(connections))))
+    for writer in writers:
+        writer.close()
+
+
+async def login_flood(cluster: Cluster) -> None:
+    restart_with_tls(cluster)
+    await stream_flood(CONNECTIONS, cluster)
+
+
+async def request_flood(cluster: Cluster) -> None:
+    """Requests take memory before their user is known."""
+    restart_with_tls(cluster)
+    before = cluster.take_peak_mib(0)
+    await stream_flood(MANY_CONNECTIONS, cluster)
+    growth = cluster.take_peak_mib(0) - before
+    assert growth < GROWTH_MIB_MAX, f"the node has grown by {growth:.0f} MiB"
+
+
+async def cloned_devices(cluster: Cluster) -> None:
+    """Devices with one client identifier wait for each other, because a session is taken over once a second at most."""
+    clones = [Mqtt(cluster, "greedy") for _ in range(CLONES)]
+    logins = (asyncio.wait_for(clone.log_in("clone"), CLONES_S) for clone in clones)
+    await check_neighbour(cluster, asyncio.gather(*logins, return_exceptions=True))
+    for clone in clones:
+        clone.close()
+
+
+CHECKS: Checks = {
+    "login_flood": (login_flood, {}),
+    "request_flood": (request_flood, SMALL_NODE),
+    "cloned_devices": (cloned_devices, {}),
+}
