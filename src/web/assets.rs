@@ -59,6 +59,8 @@ assets! {
     "/console/pages/network.mjs" SCRIPT "console/pages/network.mjs";
     "/console/pages/overview.mjs" SCRIPT "console/pages/overview.mjs";
     "/console/pages/principals.mjs" SCRIPT "console/pages/principals.mjs";
+    "/console/pages/queue.mjs" SCRIPT "console/pages/queue.mjs";
+    "/console/pages/queues.mjs" SCRIPT "console/pages/queues.mjs";
     "/console/pages/security.mjs" SCRIPT "console/pages/security.mjs";
     "/console/pages/session.mjs" SCRIPT "console/pages/session.mjs";
     "/console/pages/sessions.mjs" SCRIPT "console/pages/sessions.mjs";
@@ -71,6 +73,7 @@ assets! {
     "/console/parts/dialog.mjs" SCRIPT "console/parts/dialog.mjs";
     "/console/parts/dom.mjs" SCRIPT "console/parts/dom.mjs";
     "/console/parts/findings.mjs" SCRIPT "console/parts/findings.mjs";
+    "/console/parts/jobs.mjs" SCRIPT "console/parts/jobs.mjs";
     "/console/parts/lags.mjs" SCRIPT "console/parts/lags.mjs";
     "/console/parts/lists.mjs" SCRIPT "console/parts/lists.mjs";
     "/console/parts/plot.mjs" SCRIPT "console/parts/plot.mjs";

@@ -5,7 +5,7 @@ import { article, attempt, bar, button, field, fill, h, problemText } from './pa
 import { address, route } from './parts/route.mjs';
 import { samples } from './parts/samples.mjs';
 
-const PAGES = ['overview', 'network', 'topics', 'views', 'sessions', 'locks', 'log', 'security', 'metrics', 'settings'];
+const PAGES = ['overview', 'network', 'topics', 'views', 'queues', 'sessions', 'locks', 'log', 'security', 'metrics', 'settings'];
 /** @type {(name: string) => Promise<Record<string, MakePage>>} */
 const load = (name) => import(`./pages/${name}.mjs`);
 // It arrives while the session is opened.

@@ -227,11 +227,11 @@ test('the definition of a remote server has a column for each member', async () 
 
 test('the overview knows the alerts of Prometheus, and a healthy cluster has none', () => {
   const member = (name, more) => ({ name, state: 'ready', committed_index: 5000, last_index: 5000, ...more });
-  const open = (status, now = {}, free = [], restarts = [1, 2]) => {
+  const open = (status, now = {}, free = [], restarts = [1, 2], queues = [{ name: 'q', oldest_ms: 600_000, dead: 0 }]) => {
     const usual = { quorum: { live: 3, needed: 2, voters: 3 }, nodes: [member('n1')], state_bytes: 80, state_limit_bytes: 100 };
     const before = { 'le 0.05': 0, 'le 20': 0, overloaded: 7, quorate_sessions_lagged_total: 3 };
     const sampled = { recent: [before], now: { ...before, 'le 0.05': 199, 'le 20': 200, ...now }, points: { quorate_disk_free_bytes: free }, restarts };
-    return alerts({ ...usual, ...status }, { nodes: new Map([['n1', sampled]]) }).map((alert) => alert.name.replace('Quorate', ''));
+    return alerts({ ...usual, ...status }, { nodes: new Map([['n1', sampled]]) }, queues).map((alert) => alert.name.replace('Quorate', ''));
   };
   const hour = 3_600_000;
   assert.deepEqual(open({}, { quorate_certificate_remaining_seconds: 15 * 86400 }, [[0, 600], [hour, 500]]), []);
@@ -253,6 +253,8 @@ test('the overview knows the alerts of Prometheus, and a healthy cluster has non
     Overloaded: [{}, { overloaded: 8 }],
     SessionsBehind: [{}, { quorate_sessions_behind: 500, quorate_sessions_behind_oldest_seconds: 40 }],
     LoginsWaiting: [{}, { quorate_logins_waiting_oldest_seconds: 9 }],
+    QueueBehind: [{}, {}, [], [], [{ name: 'a', oldest_ms: 600_001 }, { name: 'b', oldest_ms: hour }]],
+    QueueDeadJobs: [{}, {}, [], [], [{ name: 'a', dead: 1 }]],
     SessionsLag: [{}, { quorate_sessions_lagged_total: 4 }],
   };
   for (const [name, facts] of Object.entries(cases)) assert.deepEqual(open(...facts), [name]);

@@ -15,6 +15,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { launch, load } from '../browser.mjs';
 import { checkClients, mqtt } from './clients.mjs';
 import { checkPages, SERIES } from './pages.mjs';
+import { checkQueues, QUEUE } from './queues.mjs';
 import { collect, Writer } from './values.mjs';
 
 const { env } = process;
@@ -24,7 +25,7 @@ const AXE_TAGS = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
 const COUNTER = `console/counter/${Date.now()}`;
 const PAGES = [
   'overview', 'network', `topics?topic=${SERIES}`, 'topics?live=1', `topics?topic=${COUNTER}`, 'views', 'sessions', 'locks', 'log', 'log?kind=line',
-  'security', 'metrics', 'settings',
+  'queues', `queues?name=${QUEUE}`, 'security', 'metrics', 'settings',
 ];
 
 const addresses = env.QUORATE_WEB.split(',').map((address) => new URL(address).origin);
@@ -68,6 +69,8 @@ try {
   step('logged in, all members are ready');
 
   await checkPages(page, { step, open, button, inDialog, checkAccess }, addresses[0], { principal, password });
+
+  await checkQueues(page, { step, open, button, inDialog, checkAccess }, addresses[0], { principal, password });
 
   await checkClients(page, { step, open, button, inDialog, checkAccess }, addresses, { principal, password });
 

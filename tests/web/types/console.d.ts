@@ -324,6 +324,41 @@ declare namespace Answer {
     count: number;
   }
 
+  type QueueCount = 'waiting' | 'leased' | 'retrying' | 'delayed' | 'dead' | 'accepted' | 'done' | 'dropped';
+
+  interface Queue extends Record<QueueCount, number> {
+    name: string;
+    paused: boolean;
+    bytes: number;
+    oldest_ms: number;
+    options: {
+      selector: string;
+      workers: string[];
+      lease_ms: number;
+      attempts: number;
+      order: 'any' | 'ordered' | 'latest';
+      removals: boolean;
+      webhook: boolean;
+      drop_oldest: boolean;
+      max_jobs: number;
+      max_bytes: number;
+    };
+  }
+
+  interface Job {
+    id: string;
+    path: string;
+    type: Api.TopicType;
+    value: unknown;
+    removed: boolean;
+    headers: Record<string, string>;
+    principal: string;
+    position: string;
+    timestamp_ms: number;
+    attempt: number;
+    error?: string;
+  }
+
   /** Queries of `parts/lists.mjs`. */
   type ListName = 'views' | 'collectors' | 'branch_mappings' | 'remotes' | 'locks';
   type ListMember = Exclude<ListName, 'branch_mappings'> | 'mappings';
@@ -342,9 +377,11 @@ declare namespace Answer {
     find_sessions: To['sessions'];
     fetch: { rows: Row[]; more: boolean };
     history: Wire.History;
+    jobs: Job[];
     metrics: Texts;
     metric_history: Texts;
     node_details: Texts;
+    queues: Queue[];
     remove_member: unknown;
     security_revisions: { revisions: Revision[] };
     security_rules: { version: number; script: string; next?: number };

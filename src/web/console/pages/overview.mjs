@@ -40,11 +40,13 @@ export function overview({ read, samples }) {
   ], { key: (one) => one.session });
   /** @type {string | undefined} */
   let below;
+  /** @type {Answer.Queue[]} */
+  let queues = [];
 
   /** @param {Answer.Status} status */
   function draw(status) {
     const { nodes, quorum, state_bytes: size, state_limit_bytes: limit } = status;
-    const found = alerts(status, samples);
+    const found = alerts(status, samples, queues);
     open.show(found);
     open.element.hidden = false;
     const there = nodes.filter((node) => node.state);
@@ -90,8 +92,14 @@ export function overview({ read, samples }) {
     }
   }
 
-  clients();
-  const timers = [setInterval(() => document.hidden || clients(), CLIENTS_MS), setInterval(() => document.hidden || branches(), BRANCHES_MS)];
+  async function refresh() {
+    clients();
+    // A node of an earlier version refuses the read.
+    queues = await read('queues').catch(() => []);
+  }
+
+  refresh();
+  const timers = [setInterval(() => document.hidden || refresh(), CLIENTS_MS), setInterval(() => document.hidden || branches(), BRANCHES_MS)];
   return {
     element: article('Overview', tiles, open.element, h('div', { class: 'charts few' }, charts.map((one) => one.element)),
       h('div', { class: 'split' }, h('div', largest.element, path, ofBranches), h('div', slowest.element, ofClients))),

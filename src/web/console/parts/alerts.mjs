@@ -1,6 +1,7 @@
 // The alerts of docs/deploy/prometheus/alerts.yaml, by the same thresholds. Each is open as soon as its condition holds.
 
 import { bytes, count, span } from './dom.mjs';
+import { isLate } from './jobs.mjs';
 import { ms, slowest } from './samples.mjs';
 
 const CERTIFICATE_SECONDS_MIN = 14 * 86400;
@@ -14,9 +15,11 @@ const DISK_SECONDS_MIN = 4 * 3600;
 const TREND_MS_MIN = 15 * 60000;
 /** One slow flush among fewer is not a percentile. */
 const FLUSHES_MIN = 100;
+/** An alert names this many queues, so that one cause does not fill the overview. */
+const QUEUES_MAX = 3;
 
-/** @param {Answer.Status} status @param {Samples} samples @returns {Alert[]} The critical ones first. */
-export function alerts(status, samples) {
+/** @param {Answer.Status} status @param {Samples} samples @param {Answer.Queue[]} queues @returns {Alert[]} The critical ones first. */
+export function alerts(status, samples, queues = []) {
   const { quorum: { live, needed, voters }, nodes, state_bytes: size = 0, state_limit_bytes: limit } = status;
   /** @type {Alert[]} */
   const open = [];
@@ -29,6 +32,9 @@ export function alerts(status, samples) {
   const backupMs = status.backup?.age_ms ?? 0;
   raise('warning', 'BackupBehind', (backupMs > 600_000 || !!status.backup?.stopped)
     && `The last confirmed upload to the backup store was ${span(backupMs)} ago.`);
+  const [late, dead] = [queues.filter(isLate), queues.filter((queue) => queue.dead > 0)];
+  raise('warning', 'QueueBehind', late.length > 0 && `Jobs are late by up to ${span(Math.max(...late.map((queue) => queue.oldest_ms)))} in ${named(late)}.`);
+  raise('warning', 'QueueDeadJobs', dead.length > 0 && `There are dead jobs in ${named(dead)}.`);
   const newest = Math.max(...nodes.map((node) => node.committed_index ?? 0));
   for (const { name, state, last_index: last = newest } of nodes) {
     // The last figures of a member that is away may no longer hold.
@@ -60,6 +66,12 @@ export function alerts(status, samples) {
     raise('warning', 'SessionsLag', rose('quorate_sessions_lagged_total') > 0 && `Clients of ${name} read more slowly than their topics change.`);
   }
   return open.sort((one, other) => one.severity.localeCompare(other.severity));
+}
+
+/** @param {Answer.Queue[]} queues */
+function named(queues) {
+  const names = queues.slice(0, QUEUES_MAX).map((queue) => queue.name).join(', ');
+  return `the ${queues.length > 1 ? 'queues' : 'queue'} ${names}${queues.length > QUEUES_MAX ? ` and ${queues.length - QUEUES_MAX} more` : ''}`;
 }
 
 /** When a falling figure reaches zero, by linear regression. @param {Point[]} points */

@@ -2,7 +2,7 @@
 
 import { attempt, field, fill, h, problemText } from './dom.mjs';
 
-const DESTRUCTIVE = /^(Close|Remove|Replace)\b/;
+const DESTRUCTIVE = /^(Close|Drop|Remove|Replace)\b/;
 
 /**
  * The dialog closes when `run` has done it, and shows the error otherwise. `typed`: a text that has to be typed for it.
