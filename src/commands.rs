@@ -60,6 +60,8 @@ enum Subcommands {
     Topics(topics::Arguments),
     /// Manage topic views, which derive topics from other topics.
     Views(topics::views::Arguments),
+    /// Manage work queues, and run a program for each job.
+    Queues(topics::queues::Arguments),
     /// List, watch, change and close client sessions.
     Sessions(sessions::Arguments),
     /// Manage branch mappings, which show different sessions different topics at the same path.
@@ -145,6 +147,7 @@ pub fn main() -> std::process::ExitCode {
         Subcommands::Node(arguments) => control::run(&arguments),
         Subcommands::Topics(arguments) => topics::run(arguments),
         Subcommands::Views(arguments) => topics::views::run(arguments),
+        Subcommands::Queues(arguments) => topics::queues::run(arguments),
         Subcommands::Sessions(arguments) => sessions::run(arguments),
         Subcommands::SessionTrees(arguments) => sessions::trees::run(arguments),
         Subcommands::Locks(arguments) => sessions::locks::run(arguments),
@@ -184,7 +187,8 @@ pub fn main() -> std::process::ExitCode {
 fn unnoticed_signal(command: &Subcommands) -> Unnoticed {
     use Subcommands::{Bench, Chaos, Demo, Dev, Locks, Run};
     let has_processes =
-        matches!(command, Run(_) | Dev(_) | Demo(_) | Chaos(_) | Bench(_) | Locks(_));
+        matches!(command, Run(_) | Dev(_) | Demo(_) | Chaos(_) | Bench(_) | Locks(_))
+            || matches!(command, Subcommands::Queues(queues) if queues.runs_programs());
     if has_processes { Unnoticed::Wait } else { Unnoticed::Exit }
 }
 

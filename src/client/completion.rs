@@ -46,6 +46,13 @@ pub enum Detail {
         /// Whether the command created the topic. It is `false` if the topic already existed.
         created: bool,
     },
+    /// Jobs were leased, retried or dropped.
+    Jobs {
+        /// The number of these jobs.
+        count: u32,
+        /// The number of receipts that were no longer valid.
+        stale: u32,
+    },
     /// Sessions were closed or changed.
     Sessions {
         /// The number of sessions that were closed or changed.

@@ -62,6 +62,7 @@ mod connection;
 mod deliveries;
 mod error;
 mod outbox;
+mod queues;
 mod reading;
 mod renewal;
 mod sessions;
@@ -88,6 +89,7 @@ pub use connection::state::{ConnectionState, Statistics};
 pub use deliveries::batches::Batches;
 pub use deliveries::event::{Event, EventStream, Topic};
 pub use error::{AttemptFailed, ConnectFailed, Failures, RequestError, SessionEnded};
+pub use queues::{Job, Taken};
 pub use reading::history::{HistoricValue, HistoryPage};
 pub use reading::security::{BearerToken, ScriptOptions};
 pub use reading::series::AppendedEvent;
@@ -116,6 +118,7 @@ pub use quorate_model::topic::path::{PathError, TopicPath};
 pub use quorate_model::topic::series::range::{SeriesAnchor, SeriesQuery, SeriesRange, SeriesSpan};
 pub use quorate_model::topic::specification::{Specification, SpecificationError, TopicType};
 pub use quorate_model::topic::update_options::UpdateOptions;
+pub use quorate_model::work_queue::{JobOrder, JobResult, QueueAction, QueueOptions, Settlement};
 pub use quorate_protocol::ErrorCode;
 pub use quorate_protocol::command::{LockScope, SessionChange, SessionControl};
 pub use quorate_protocol::delivery::UnsubscribeReason;
@@ -128,6 +131,7 @@ pub use quorate_protocol::read::metrics::{
     Counted, ListedCollector, MetricCollector, MetricsQuestion, MissingMetrics, NodeDetail,
     NodeMetrics, TopicGrouping,
 };
+pub use quorate_protocol::queues::{ListedQueue, WireJob as JobFields};
 pub use quorate_protocol::read::remotes::{
     Link as RemoteLink, LinkState as RemoteLinkState, ListedRemote, WireRemote as RemoteServer,
 };

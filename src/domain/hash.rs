@@ -116,6 +116,8 @@ pub(crate) enum ItemKind {
     Queue = 70,
     QueuedMessage = 71,
     KeyedAnswer = 80,
+    WorkQueue = 90,
+    Job = 91,
     OwnerNeedsPermission = 150,
 }
 

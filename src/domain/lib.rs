@@ -14,7 +14,7 @@
 //! | `command`, `apply` | the table and the bytes of commands; one file for each |
 //! | `configuration` | cluster identity, members, rules, collectors |
 //! | `collectors` | counts of sessions and topics for metrics |
-//! | `views`, `removal`, `fetch`, `trees` | features that need topics, sessions and rights |
+//! | `views`, `removal`, `fetch`, `trees`, `work_queue` | features that need topics, sessions and rights |
 //! | `context` | index, sender, time and events of the command being applied |
 //! | `security`, `effect` | permissions; the events of the journal |
 //! | `session` | sessions with their selections, locks, wills, handlers and receipts |
@@ -45,6 +45,7 @@ pub mod session;
 pub mod topic;
 pub mod trees;
 pub mod views;
+pub mod work_queue;
 
 use quorate_model::reader;
 pub use quorate_model::{encoding, id, limits, work};

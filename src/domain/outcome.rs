@@ -60,6 +60,13 @@ pub enum Outcome {
         /// Its time, in milliseconds since 1970.
         timestamp_ms: u64,
     },
+    /// Jobs were leased, retried or dropped.
+    Jobs {
+        /// The number of these jobs.
+        count: u32,
+        /// The number of receipts that were no longer valid.
+        stale: u32,
+    },
     /// Nothing was changed, for this reason.
     Rejected(Rejection),
     /// A transaction changed nothing, because one of its steps failed.
@@ -89,6 +96,7 @@ mod tag {
     pub(super) const LOCK: u8 = 8;
     pub(super) const EVENT: u8 = 20;
     pub(super) const STEP_REJECTED: u8 = 21;
+    pub(super) const JOBS: u8 = 22;
 }
 
 impl Outcome {
@@ -142,6 +150,11 @@ impl Outcome {
                 bytes.put_u32_le(*count);
                 bytes.put_u8(u8::from(*more));
             }
+            Self::Jobs { count, stale } => {
+                bytes.put_u8(tag::JOBS);
+                bytes.put_u32_le(*count);
+                bytes.put_u32_le(*stale);
+            }
             Self::Lock { sequence } => {
                 bytes.put_u8(tag::LOCK);
                 // No command has index zero.
@@ -193,6 +206,10 @@ impl Outcome {
             tag::SESSIONS => {
                 Self::Sessions { count: bytes.try_get_u32_le().ok()?, more: read_bool(bytes)? }
             }
+            tag::JOBS => Self::Jobs {
+                count: bytes.try_get_u32_le().ok()?,
+                stale: bytes.try_get_u32_le().ok()?,
+            },
             tag::LOCK => {
                 let sequence = Some(Index(bytes.try_get_u64_le().ok()?));
                 Self::Lock { sequence: sequence.filter(|index| *index != Index::default()) }
@@ -245,6 +262,9 @@ macro_rules! rejections {
                         Self::StateLimit.code()
                     }
                     Self::Exceeds(it) if it.limit == Limit::IdempotencyKeys => Self::TooManyKeys.code(),
+                    Self::Exceeds(Exceeded { limit: Limit::QueueJobs | Limit::QueueBytes | Limit::JobBytes, .. }) => {
+                        Self::QueueFull.code()
+                    }
                     Self::Exceeds(_) => Self::TooMany.code(),
                     Self::NewSessionExceeds(_) => Self::TooManySessions.code(),
                 }
@@ -419,6 +439,30 @@ rejections! {
     /// The step of a link does not follow the last one that was applied.
     #[error("an update from the remote server was skipped because it is out of order")]
     RemoteMoved = 724,
+    /// The name or the options of a work queue are invalid.
+    #[error("the queue definition is invalid")]
+    InvalidQueue = 731,
+    /// No work queue has this name.
+    #[error("no such queue")]
+    NoSuchQueue = 732,
+    /// A work queue has no room for the job, so nothing was changed.
+    #[error("a work queue is full")]
+    QueueFull = 733,
+    /// Only an empty queue can be removed or get another order.
+    #[error("the queue still has jobs; finish them before you remove the queue or change its order")]
+    QueueNotEmpty = 734,
+    /// A work queue and a group of shared subscriptions cannot have the same name.
+    #[error("a queue and a group of MQTT shared subscriptions cannot have the same name")]
+    QueueNameTaken = 735,
+    /// The job is finished, or was given to another worker.
+    #[error("the receipt is no longer valid")]
+    StaleReceipt = 736,
+    /// The text is no receipt of this queue.
+    #[error("the receipt is invalid")]
+    InvalidReceipt = 737,
+    /// The header that postpones a job is invalid.
+    #[error("the delay is invalid; set either quorate-delay (such as 90s) or quorate-at (RFC 3339), at most 30 days ahead")]
+    InvalidDelay = 738,
 }
 
 impl PartialEq for Rejection {

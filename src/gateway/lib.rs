@@ -46,7 +46,7 @@ mod log;
 mod metrics;
 pub mod native;
 pub mod permits;
-mod remotes;
+pub mod queues;
 mod routing;
 pub mod session;
 pub mod stream_front;

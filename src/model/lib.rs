@@ -21,3 +21,4 @@ pub mod session;
 pub mod topic;
 #[cfg(feature = "machine")]
 pub mod work;
+pub mod work_queue;

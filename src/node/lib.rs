@@ -29,11 +29,11 @@ mod error;
 mod files;
 mod health;
 mod offline;
-mod part_settings;
 mod remotes;
 mod shutdown;
 mod start;
 mod web_certificate;
+mod webhooks;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -51,9 +51,9 @@ pub use self::offline::{
     AcceptedLoss, Backup, BackupError, BackupFileError, Explained, LogDifference, OfflineError,
     Subject, accept_loss, clear_doubts, compare_logs, explain, members, restore, state_after,
 };
-pub(crate) use self::part_settings::workers;
 pub use self::remotes::spawn_remote_links;
 use self::start::build;
+pub(crate) use self::start::part_settings::workers;
 use quorate_domain::node::address::WebAddress;
 use quorate_gateway::Gateway;
 use quorate_replication::Replication;

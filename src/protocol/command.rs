@@ -19,6 +19,7 @@ use super::topic::{ConstraintNode, WireSpecification, WireValue};
 use super::transaction::WireStep;
 use quorate_model::id::SessionId;
 use quorate_model::limits;
+use quorate_model::work_queue::{QueueAction, QueueOptions, Settlement};
 
 /// A command of a client.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -343,6 +344,44 @@ pub enum ClientCommand {
         /// The write.
         #[cbor(n(1), decode_with = "unnested")]
         command: Box<Self>,
+    },
+    /// Add a work queue, or change its options.
+    #[n(40)]
+    #[cbor(map)]
+    PutQueue {
+        /// Its name.
+        #[n(0)]
+        name: String,
+        /// Its definition.
+        #[n(1)]
+        options: QueueOptions,
+    },
+    /// Pause, resume or remove a work queue, or retry or drop its dead jobs.
+    #[n(41)]
+    #[cbor(map)]
+    ManageQueue {
+        /// Its name.
+        #[n(0)]
+        name: String,
+        /// The change.
+        #[n(1)]
+        action: QueueAction,
+    },
+    /// Settle receipts, and then lease jobs. Answered with the numbers of leased jobs and of stale receipts.
+    #[n(42)]
+    #[cbor(map)]
+    TakeJobs {
+        /// The name of the queue.
+        #[n(0)]
+        queue: String,
+        /// The reports about earlier jobs.
+        #[cbor(n(1), default, decode_with = "cbor::list::<_, _, { limits::PAGE_ITEMS_MAX }>")]
+        #[cfg_attr(feature = "server", serde(default))]
+        settle: Vec<Settlement>,
+        /// The most jobs to lease.
+        #[cbor(n(2), default)]
+        #[cfg_attr(feature = "server", serde(default))]
+        max: u16,
     },
 }
 

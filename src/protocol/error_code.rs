@@ -407,6 +407,30 @@ error_codes! {
     #[remedy = "No action is needed. The cluster handles this error itself while it copies topics from a [remote \
         server](docs/guides/remotes.md)."]
     RemoteMoved = 724, "an update from the remote server was skipped because it is out of order";
+    /// The name or the options of a work queue are invalid.
+    #[remedy = "Correct the [definition](docs/guides/work-queues.md) as the message says."]
+    InvalidQueue = 731, "the queue definition is invalid";
+    /// No work queue has this name.
+    #[remedy = "Look up the name with `quorate queues list`."]
+    NoSuchQueue = 732, "no such queue";
+    /// A work queue has no room for the job, so nothing was changed.
+    #[remedy = "Publish again when the workers have caught up. See [full queues](docs/operate/queues.md#full-queues)."]
+    QueueFull = 733, "a work queue is full";
+    /// Only an empty queue can be removed or get another order.
+    #[remedy = "Let the workers finish, and retry or drop the dead jobs."]
+    QueueNotEmpty = 734, "the queue still has jobs; finish them before you remove the queue or change its order";
+    /// A work queue and a group of shared subscriptions cannot have the same name.
+    #[remedy = "Choose another name, or close the sessions of the group."]
+    QueueNameTaken = 735, "a queue and a group of MQTT shared subscriptions cannot have the same name";
+    /// The job is finished, or was given to another worker.
+    #[remedy = "Give up the job. Extend the lease in time, or define a longer lease."]
+    StaleReceipt = 736, "the receipt is no longer valid";
+    /// The text is no receipt of this queue.
+    #[remedy = "Pass the field `receipt` of a job unchanged."]
+    InvalidReceipt = 737, "the receipt is invalid";
+    /// The header that postpones a job is invalid.
+    #[remedy = "Correct the [header](docs/guides/work-queues.md#delay-a-job)."]
+    InvalidDelay = 738, "the delay is invalid; set either quorate-delay (such as 90s) or quorate-at (RFC 3339), at most 30 days ahead";
 }
 
 impl ErrorCode {

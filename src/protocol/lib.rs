@@ -30,6 +30,7 @@ pub mod handshake;
 #[cfg(feature = "server")]
 pub mod json;
 pub mod peer_message;
+pub mod queues;
 pub mod read;
 pub mod server_message;
 pub mod topic;

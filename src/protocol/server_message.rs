@@ -141,6 +141,17 @@ pub enum Acknowledged {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Reply {
+    /// Jobs were leased, retried or dropped.
+    #[n(20)]
+    #[cbor(map)]
+    Jobs {
+        /// The number of these jobs.
+        #[n(0)]
+        count: u32,
+        /// The number of receipts that were no longer valid.
+        #[n(1)]
+        stale: u32,
+    },
     /// The topic that was added, opened or set by path.
     #[n(0)]
     #[cbor(map)]

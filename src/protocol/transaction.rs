@@ -59,4 +59,7 @@ pub enum WireAction {
         #[cfg_attr(feature = "server", serde(default))]
         headers: BTreeMap<String, String>,
     },
+    /// Finishes a job of a work queue. The path of the step is the receipt.
+    #[n(4)]
+    Done,
 }

@@ -1,4 +1,4 @@
-//! The common settings of the HTTP requests that a node makes to identity providers and trace collectors.
+//! The common settings of the HTTP requests that a node makes to identity providers, trace collectors and webhooks.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -41,12 +41,8 @@ fn public_authorities() -> Result<RootCertStore, String> {
             found.ok_or("this machine has no CA certificates; set SSL_CERT_FILE to a PEM file")?
         }
     };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&bundle).filter_map(Result::ok));
-    if roots.is_empty() {
-        return Err("no CA certificate was found; set SSL_CERT_FILE to a PEM file".to_owned());
-    }
-    Ok(roots)
+    authorities_in(&bundle)
+        .ok_or_else(|| "no CA certificate was found; set SSL_CERT_FILE to a PEM file".to_owned())
 }
 
 /// The settings for [`builder`]. With `has_tls`, it reads the trusted CAs from a file, and blocks.
@@ -54,7 +50,24 @@ fn public_authorities() -> Result<RootCertStore, String> {
 /// # Errors
 /// The reason why no CA is available.
 pub fn tls_settings(has_tls: bool) -> Result<ClientConfig, String> {
-    let roots = if has_tls { public_authorities()? } else { RootCertStore::empty() };
+    trusting(if has_tls { public_authorities()? } else { RootCertStore::empty() })
+}
+
+/// The settings for [`builder`] that trust only the CAs in this PEM text.
+///
+/// # Errors
+/// The text has no certificate.
+pub fn private_tls_settings(pem: &[u8]) -> Result<ClientConfig, String> {
+    trusting(authorities_in(pem).ok_or("it has no CA certificate in PEM format")?)
+}
+
+fn authorities_in(pem: &[u8]) -> Option<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
+    (!roots.is_empty()).then_some(roots)
+}
+
+fn trusting(roots: RootCertStore) -> Result<ClientConfig, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();

@@ -125,18 +125,21 @@ fn status_of(code: ErrorCode) -> StatusCode {
         }
         ErrorCode::TokenExpired | ErrorCode::CredentialsRevoked => StatusCode::UNAUTHORIZED,
         ErrorCode::PermissionDenied => StatusCode::FORBIDDEN,
-        ErrorCode::NoSuchTopic => StatusCode::NOT_FOUND,
+        ErrorCode::NoSuchTopic | ErrorCode::NoSuchQueue => StatusCode::NOT_FOUND,
         ErrorCode::ExistsMismatch
         | ErrorCode::ExclusiveWriter
         | ErrorCode::OverlappingWriter
         | ErrorCode::OtherLog
         | ErrorCode::ReferenceTopic
         | ErrorCode::RemoteTopic
+        | ErrorCode::StaleReceipt
         | ErrorCode::FeatureLevel => StatusCode::CONFLICT,
         ErrorCode::UnsatisfiedConstraint => StatusCode::PRECONDITION_FAILED,
         ErrorCode::ValueTooLarge | ErrorCode::FrameTooLong => StatusCode::PAYLOAD_TOO_LARGE,
         ErrorCode::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
-        ErrorCode::TooManyRequests | ErrorCode::TooManyKeys => StatusCode::TOO_MANY_REQUESTS,
+        ErrorCode::TooManyRequests | ErrorCode::TooManyKeys | ErrorCode::QueueFull => {
+            StatusCode::TOO_MANY_REQUESTS
+        }
         ErrorCode::Deadline => StatusCode::GATEWAY_TIMEOUT,
         ErrorCode::DiskFull | ErrorCode::StateLimit => StatusCode::INSUFFICIENT_STORAGE,
         ErrorCode::QuotaExceeded => StatusCode::INSUFFICIENT_STORAGE,

@@ -36,7 +36,7 @@ pub(crate) const FLOORS: &[&[&str]] = &[
     &["session"],
     &["security", "effect"],
     &["context"],
-    &["views", "removal", "fetch", "trees"],
+    &["views", "removal", "fetch", "trees", "work_queue"],
     &["collectors"],
     &["configuration"],
     &["command"],

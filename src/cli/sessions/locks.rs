@@ -230,7 +230,7 @@ fn this_program(arguments: &[&str]) -> io::Result<Command> {
 }
 
 /// A command for a program that Linux kills when this process ends, however it does.
-fn bound_to_this(program: &[String]) -> io::Result<Command> {
+pub(crate) fn bound_to_this(program: &[String]) -> io::Result<Command> {
     let holder = std::process::id().to_string();
     let mut command = this_program(&["locks", "become", &holder, "--"])?;
     command.args(program);

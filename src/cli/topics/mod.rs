@@ -6,6 +6,7 @@ mod load;
 mod manage;
 mod mismatch;
 mod missing;
+pub mod queues;
 mod series;
 mod transact;
 pub mod views;

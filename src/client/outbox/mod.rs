@@ -234,6 +234,7 @@ impl Outbox {
             Reply::Stream { stream, topic, created } => Detail::Stream { stream, topic, created },
             Reply::Removed { count, next } => Detail::Removed { count, next },
             Reply::Sessions { count } => Detail::Sessions { count },
+            Reply::Jobs { count, stale } => Detail::Jobs { count, stale },
             Reply::Lock { sequence } => Detail::Lock { sequence },
             Reply::Event { sequence, timestamp_ms } => Detail::Event { sequence, timestamp_ms },
             Reply::StepRefused { code, text, step, path } => {

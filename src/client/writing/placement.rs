@@ -33,6 +33,9 @@ pub(super) fn belongs_locally(command: &ClientCommand, replicated: &ReplicatedTo
         | ClientCommand::ReleaseLock { .. }
         | ClientCommand::RegisterHandler { .. }
         | ClientCommand::UnregisterHandler { .. }
+        | ClientCommand::PutQueue { .. }
+        | ClientCommand::ManageQueue { .. }
+        | ClientCommand::TakeJobs { .. }
         | ClientCommand::PutView { .. }
         | ClientCommand::RemoveView { .. }
         | ClientCommand::PutCollector { .. }

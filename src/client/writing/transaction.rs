@@ -80,6 +80,12 @@ impl Step {
         Self::new(path.to_string(), WireAction::Publish { value: value.into().to_wire(), headers })
     }
 
+    /// Finishes the job with this receipt, so that the other steps take effect exactly once for the job. The transaction fails
+    /// with `StaleReceipt` (736) if the job is finished or another worker has taken it.
+    pub fn done(receipt: &str) -> Self {
+        Self::new(receipt.to_owned(), WireAction::Done)
+    }
+
     fn new(path: String, action: WireAction) -> Self {
         Self(WireStep { path, constraint: Vec::new(), action })
     }

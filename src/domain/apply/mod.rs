@@ -86,6 +86,9 @@ pub(super) mod unregister_handler;
 pub(super) mod update;
 pub(super) mod update_with;
 pub(super) mod withdraw;
+mod work_queue;
+
+pub(super) use self::work_queue::{advance_queues, manage_queue, put_queue, take_jobs};
 
 // The name by which the fixture knows this crate.
 #[cfg(test)]
@@ -96,7 +99,7 @@ use crate as domain;
 macro_rules! table {
     ($make:ident) => {
         $make! {
-            topics, sessions, configuration, rights, views; context, effects;
+            topics, sessions, configuration, rights, views, queues; context, effects;
             1 = add_topic::AddTopic(topics, sessions, context, effects),
             2 = open_topic::OpenTopic(topics),
             3 = set_topic::SetTopic(topics, sessions, context, effects),
@@ -143,7 +146,7 @@ macro_rules! table {
             47 = apply_remote::ApplyRemote(topics, sessions, context, effects),
             48 = publish_message::PublishMessage(topics, sessions, views, context, effects),
             49 = release_message::ReleaseMessage(sessions, context),
-            50 = subscribe::Subscribe(sessions, context, effects),
+            50 = subscribe::Subscribe(sessions, queues, context, effects),
             51 = record_receipts::RecordReceipts(sessions, context),
             52 = set_reconnect_timeout::SetReconnectTimeout(sessions, context),
             53 = settle_remainder::SettleRemainder(sessions, context),
@@ -155,12 +158,16 @@ macro_rules! table {
             120 = set_issuer_keys::SetIssuerKeys(configuration, context, effects),
             121 = revoke_logins::RevokeLogins(configuration, context),
             122 = set_console_token::SetConsoleToken(configuration, context),
-            130 = transact::Transact(topics, sessions, configuration, context, effects),
+            130 = transact::Transact(topics, sessions, queues, rights, configuration, context, effects),
             140 = resume_session::ResumeSession(topics, sessions, configuration, effects),
             141 = advance_receipts::AdvanceReceipts(sessions),
             142 = record_overflows::RecordOverflows(sessions),
             150 = record_backup::RecordBackup(configuration, context),
             151 = prepend_events::PrependEvents(topics, sessions, context),
+            160 = put_queue::PutQueue(queues, sessions),
+            161 = manage_queue::ManageQueue(queues, context),
+            162 = take_jobs::TakeJobs(queues, sessions, rights, configuration, context),
+            163 = advance_queues::AdvanceQueues(queues, context),
         }
     };
 }

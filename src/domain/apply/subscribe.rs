@@ -17,12 +17,14 @@ use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SELECTIONS_MAX};
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::rights::group_of;
 use crate::selector::SelectionsError;
 use crate::selector::Selector;
 use crate::session::messaging::receipts::Receipts;
 use crate::session::messaging::{Subscription, SubscriptionOptions, ended_name, scope_of};
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
+use crate::work_queue::QueueTable;
 
 /// Begin, change or end a named subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -171,7 +173,9 @@ impl CommandRules for Subscribe {
     const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.limits.map(|_| FeatureLevel::BUDGETS)
+        self.is_of_worker()
+            .then_some(FeatureLevel::WORK_QUEUES)
+            .or_else(|| self.limits.map(|_| FeatureLevel::BUDGETS))
     }
 
     fn target(&self) -> Target<'_> {
@@ -179,7 +183,10 @@ impl CommandRules for Subscribe {
     }
 
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
-        let Some((selector, _)) = &self.wanted else { return Ok(()) };
+        // The roles of a worker are checked whenever it takes jobs.
+        let Some((selector, _)) = self.wanted.as_ref().filter(|_| !self.is_of_worker()) else {
+            return Ok(());
+        };
         session.joins(&self.name)?;
         match self.limits {
             // Members of earlier versions check the earlier forms of the command too.
@@ -195,9 +202,16 @@ impl CommandRules for Subscribe {
 }
 
 impl Subscribe {
+    fn is_of_worker(&self) -> bool {
+        self.wanted.as_ref().is_some_and(|(selector, options)| {
+            options.is_worker() && selector == SubscriptionOptions::WORKER_SELECTOR
+        })
+    }
+
     pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
+        queues: &QueueTable,
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
@@ -249,6 +263,9 @@ impl Subscribe {
         let SubscriptionLimits { of_session, shared, overlapping } =
             self.limits.unwrap_or(SubscriptionLimits::FIXED);
         if is_shared(&next) && !is_shared(&former) {
+            if group_of(name).is_some_and(|group| queues.get(group).is_some()) {
+                return Err(Rejection::QueueNameTaken);
+            }
             sessions.check_sharing(session, name, &selector, shared, overlapping)?;
         }
         let selects = next.is_some();

@@ -16,6 +16,7 @@ use super::publish::{
 use super::publish_message::retyped;
 use super::remove_topics::remove;
 use super::set_topic::Destination;
+use super::take_jobs::worker_of;
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::{self, Choices};
@@ -29,6 +30,7 @@ use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::rights::KnownRights;
 use crate::session::table::SessionTable;
 use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
@@ -37,6 +39,7 @@ use crate::topic::tree::TopicTree;
 use crate::topic::update_options::UpdateOptions;
 use crate::topic::value::TypedValue;
 use crate::work::Work;
+use crate::work_queue::QueueTable;
 
 /// The steps that a description lists.
 const DESCRIBED_STEPS_MAX: usize = 4;
@@ -123,6 +126,7 @@ impl CommandRules for Transact {
             .filter_map(Step::specification)
             .map(|it| it.feature_level())
             .chain(of_messages)
+            .chain(self.steps.iter().find_map(Step::receipt).map(|_| FeatureLevel::WORK_QUEUES))
             .max()
     }
 
@@ -168,14 +172,36 @@ impl Transact {
         &self.steps
     }
 
+    #[expect(clippy::too_many_arguments, reason = "the parts of the machine that it uses")]
     pub(crate) fn apply(
         self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
+        queues: &QueueTable,
+        rights: &mut KnownRights,
         configuration: &Configuration,
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
+        // A stale receipt comes first, because a worker would retry after any other refusal. The machine finishes the jobs.
+        let mut finishes_jobs = false;
+        for (step, receipt) in
+            numbered(&self.steps).filter_map(|(step, it)| Some((step, it.receipt()?)))
+        {
+            let worker = worker_of(
+                &receipt.queue,
+                context.origin.session,
+                queues,
+                sessions,
+                rights,
+                configuration,
+            );
+            let job = |worker| queues.get(&receipt.queue)?.job_of(receipt, worker);
+            if let Err(reason) = worker.and_then(|it| job(it).ok_or(Rejection::StaleReceipt)) {
+                return Ok(Outcome::StepRejected { step, reason });
+            }
+            finishes_jobs = true;
+        }
         // Only the limits of removal policies can refuse a checked step. A clone makes every change copy tree nodes.
         let before = self.steps.iter().any(|step| step.policy().is_some()).then(|| topics.clone());
         let mut checker = Checker {
@@ -187,13 +213,14 @@ impl Transact {
             dealing: DealingEstimate::default(),
         };
         let mut changes = Vec::with_capacity(self.steps.len());
-        for (step, asked) in numbered(self.steps) {
+        for (step, asked) in numbered(self.steps).filter(|(_, it)| it.receipt().is_none()) {
             match checker.check(asked) {
                 Ok(change) => changes.extend(change.map(|change| (step, change))),
                 Err(reason) => return Ok(Outcome::StepRejected { step, reason }),
             }
         }
-        let outcome = if changes.is_empty() { Outcome::Unchanged } else { Outcome::Done };
+        let outcome =
+            if changes.is_empty() && !finishes_jobs { Outcome::Unchanged } else { Outcome::Done };
         for (step, change) in changes {
             if let Err(reason) = change.apply(topics, sessions, context, effects) {
                 *topics = before.expect("only a step with a removal policy fails after its check");
@@ -234,6 +261,7 @@ impl Checker<'_> {
         let is_specified = step.required_specification(self.topics).is_some();
         let Step { path, constraint, action } = step;
         match action {
+            StepAction::Done(_) => Ok(None),
             StepAction::Check => check_constraint(&constraint, topic, locks).map(|()| None),
             StepAction::Remove => {
                 check_constraint(&constraint, topic, locks)?;

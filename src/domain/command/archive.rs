@@ -61,6 +61,19 @@ pub(crate) fn pack(
     Packed { version, archive: archive.expect("a command is far below the 2 GiB of an archive") }
 }
 
+/// Stores the first version of a command whose parts already have a stable form in CBOR.
+pub(crate) fn pack_cbor(value: &impl minicbor::Encode<()>) -> Packed {
+    let mut archive = AlignedVec::new();
+    archive.extend_from_slice(&minicbor::to_vec(value).expect("memory takes every byte"));
+    Packed { version: 1, archive }
+}
+
+pub(crate) fn read_cbor<'a, T: minicbor::Decode<'a, ()>>(
+    bytes: &'a Bytes,
+) -> Result<T, CommandError> {
+    minicbor::decode(bytes).map_err(|_| CommandError::Malformed)
+}
+
 /// Checked access to an archive.
 pub(crate) fn access<A>(bytes: &Bytes) -> Result<&A, CommandError>
 where

@@ -14,6 +14,7 @@ use crate::topic::path::TopicPath;
 use crate::topic::specification::Specification;
 use crate::topic::tree::TopicTree;
 use crate::topic::value::TypedValue;
+use crate::work_queue::Receipt;
 
 /// One step of a transaction.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,6 +40,8 @@ pub enum StepAction {
     Remove,
     /// Sends a message to the subscribers of the path, which needs no topic.
     Publish { value: TypedValue, headers: Headers },
+    /// Finishes a job. The path of the step is the text of the receipt, and names no topic.
+    Done(Receipt),
 }
 
 /// Pairs steps with their numbers, which count from 1.
@@ -50,7 +53,13 @@ impl Step {
     /// Whether it does more than check its topic.
     #[must_use]
     pub fn is_write(&self) -> bool {
-        !matches!(self.action, StepAction::Check)
+        !matches!(self.action, StepAction::Check | StepAction::Done(_))
+    }
+
+    /// The receipt of the job that it finishes.
+    #[must_use]
+    pub fn receipt(&self) -> Option<&Receipt> {
+        if let StepAction::Done(receipt) = &self.action { Some(receipt) } else { None }
     }
 
     pub(crate) fn is_message(&self) -> bool {
@@ -62,7 +71,10 @@ impl Step {
     pub fn value(&self) -> Option<&TypedValue> {
         match &self.action {
             StepAction::Set { value, .. } => Some(value),
-            StepAction::Check | StepAction::Remove | StepAction::Publish { .. } => None,
+            StepAction::Check
+            | StepAction::Remove
+            | StepAction::Publish { .. }
+            | StepAction::Done(_) => None,
         }
     }
 
@@ -71,7 +83,10 @@ impl Step {
     pub fn specification(&self) -> Option<&Specification> {
         match &self.action {
             StepAction::Set { specification, .. } => specification.as_ref(),
-            StepAction::Check | StepAction::Remove | StepAction::Publish { .. } => None,
+            StepAction::Check
+            | StepAction::Remove
+            | StepAction::Publish { .. }
+            | StepAction::Done(_) => None,
         }
     }
 
@@ -90,6 +105,7 @@ impl Step {
 
     pub(crate) fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
         match self.action {
+            StepAction::Done(_) => Ok(()),
             StepAction::Check => session.may(PathPermission::ReadTopic, self.path.as_str()),
             StepAction::Set { .. } => {
                 // In this order, so that a session without permissions does not learn whether the topic exists.
@@ -108,7 +124,7 @@ impl Step {
     pub(super) fn is_decided(&self, rights: &Rights) -> bool {
         let may = |permission| rights.may(permission, self.path.as_str());
         match &self.action {
-            StepAction::Check => true,
+            StepAction::Check | StepAction::Done(_) => true,
             StepAction::Set { specification, .. } => {
                 may(PathPermission::UpdateTopic)
                     && (specification.is_none() || may(PathPermission::ModifyTopic))
@@ -121,6 +137,7 @@ impl Step {
     pub(crate) fn describe(&self) -> String {
         let verb = match self.action {
             StepAction::Check => "check",
+            StepAction::Done(_) => "finish the job",
             StepAction::Set { .. } => "set",
             StepAction::Remove => "remove",
             StepAction::Publish { .. } => "publish to",
@@ -143,12 +160,14 @@ pub(crate) enum ActionV1 {
     Remove,
     /// From feature level 8 on. It is smaller than `Set`, so the stored size of a step stays the same.
     Publish(ValueV1, Vec<u8>),
+    Done,
 }
 
 impl StepV1 {
     pub(crate) fn of(Step { path, constraint, action }: &Step) -> Self {
         let action = match action {
             StepAction::Check => ActionV1::Check,
+            StepAction::Done(_) => ActionV1::Done,
             StepAction::Set { specification, value } => {
                 ActionV1::Set(specification.as_ref().map(SpecificationV1::of), ValueV1::of(value))
             }
@@ -166,6 +185,9 @@ impl ArchivedStepV1 {
     pub(crate) fn read(&self, bytes: &Bytes) -> Result<Step, CommandError> {
         let action = match &self.action {
             ArchivedActionV1::Check => StepAction::Check,
+            ArchivedActionV1::Done => {
+                StepAction::Done(self.path.parse().map_err(|_| CommandError::Malformed)?)
+            }
             ArchivedActionV1::Set(specification, value) => StepAction::Set {
                 specification: specification.as_ref().map(|it| it.read()).transpose()?,
                 value: value.read(bytes)?,

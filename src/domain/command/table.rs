@@ -23,6 +23,7 @@ use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 use crate::topic::update_options::UpdateOptions;
 use crate::views::ViewTable;
+use crate::work_queue::QueueTable;
 
 /// The parts of the replicated state. A command is given only those that its row names.
 pub(crate) struct Parts<'a> {
@@ -31,6 +32,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) configuration: &'a mut Configuration,
     pub(crate) rights: &'a mut KnownRights,
     pub(crate) views: &'a mut ViewTable,
+    pub(crate) queues: &'a mut QueueTable,
 }
 
 /// Makes [`Command`], and what all structured commands have in common, from the rows of the table.

@@ -115,6 +115,10 @@ impl Claim {
             | Command::QueueMessages(_)
             | Command::SetReconnectTimeout(_)
             | Command::SettleRemainder(_)
+            | Command::PutQueue(_)
+            | Command::ManageQueue(_)
+            | Command::TakeJobs(_)
+            | Command::AdvanceQueues(_)
             | Command::SetCapacity(_) => None,
         }
     }
@@ -221,16 +225,19 @@ impl Machine {
 
     /// Gives the views the room that the sessions leave to topics and views.
     pub(super) fn note_room_for_views(&mut self, limit: Option<StateLimit>) {
-        let sessions_bytes =
-            self.sessions_bytes() + self.sessions.queue().bytes() + self.keys.bytes();
+        let sessions_bytes = self.sessions_bytes()
+            + self.sessions.queue().bytes()
+            + self.keys.bytes()
+            + self.queues.bytes();
         self.views.set_room(limit, sessions_bytes, self.topics.bytes());
     }
 
-    /// Estimated memory of the topics, the views, the queued messages and the keys, which leave the reserve to the sessions.
+    /// Estimated memory of the topics, the views, the queued messages, the keys and the jobs, which leave the reserve to the sessions.
     pub(super) fn topics_bytes(&self) -> u64 {
         (self.topics.bytes() + self.views.bytes()) as u64
             + self.sessions.queue().bytes()
             + self.keys.bytes()
+            + self.queues.bytes()
     }
 
     /// Estimated memory of the sessions.
@@ -240,8 +247,9 @@ impl Machine {
     }
 
     fn parts(&mut self) -> Parts<'_> {
-        let Self { topics, sessions, configuration, rights, views, clock: _, keys: _ } = self;
-        Parts { topics, sessions, configuration, rights, views }
+        let Self { topics, sessions, configuration, rights, views, queues, clock: _, keys: _ } =
+            self;
+        Parts { topics, sessions, configuration, rights, views, queues }
     }
 
     /// The length of the value at a path; zero if there is none.

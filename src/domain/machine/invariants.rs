@@ -23,6 +23,7 @@ pub fn check(machine: &Machine) -> Result<(), Violation> {
     let violation = |what| Violation { applied: machine.applied(), what };
     machine.topics.check().map_err(violation)?;
     machine.sessions.check().map_err(violation)?;
+    machine.queues.check().map_err(violation)?;
     machine.views.check(&machine.topics).map_err(violation)?;
     let recomputed = [
         (machine.topics.hash(), machine.topics.recomputed_hash(), "the hash of topics is stale"),

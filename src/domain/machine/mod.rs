@@ -41,6 +41,7 @@ use crate::topic::record::Topic;
 use crate::topic::tree::TopicTree;
 use crate::views::ViewTable;
 use crate::work::Work;
+use crate::work_queue::QueueTable;
 
 /// The replicated state at an exact index.
 #[derive(Debug, Clone, Default)]
@@ -53,6 +54,7 @@ pub struct Machine {
     rights: KnownRights,
     views: ViewTable,
     keys: keys::KeyTable,
+    queues: QueueTable,
 }
 
 /// The machine's position in the log.
@@ -173,7 +175,7 @@ impl Machine {
         let parts = [self.topics.hash(), self.sessions.hash(), self.configuration.hash()];
         parts
             .into_iter()
-            .chain([self.views.hash(), self.keys.hash()])
+            .chain([self.views.hash(), self.keys.hash(), self.queues.hash()])
             .fold(self.clock.hash(), u64::wrapping_add)
     }
 
@@ -228,6 +230,11 @@ impl Machine {
     #[must_use]
     pub fn views(&self) -> &ViewTable {
         &self.views
+    }
+
+    #[must_use]
+    pub fn queues(&self) -> &QueueTable {
+        &self.queues
     }
 
     /// The topic of an identifier.

@@ -35,7 +35,7 @@ impl Machine {
         }
         let has_queue = self.has_queue();
         self.end_sessions(|session| !(has_queue && session.outlasts_credentials()));
-        let Self { clock, topics, sessions, configuration: former, views, keys, .. } = self;
+        let Self { clock, topics, sessions, configuration: former, views, keys, queues, .. } = self;
         let mut configuration = Configuration::default();
         configuration.set_identity(identity);
         configuration.members_mut().set(node, member);
@@ -46,7 +46,7 @@ impl Machine {
         *configuration.trees_mut() = former.trees().clone();
         // The topics may have what older versions cannot read.
         configuration.restore_feature_level(former.feature_level());
-        Self { clock, topics, sessions, configuration, views, keys, ..Self::default() }
+        Self { clock, topics, sessions, configuration, views, keys, queues, ..Self::default() }
     }
 
     /// Begins a lineage without an entry in the log.

@@ -395,7 +395,8 @@ fn is_below(path: &str, branch: &str) -> bool {
 }
 
 /// The group that rules name for a subscription: `G` for `$share/G/…`, and `$queue` for `$queue/…`.
-pub(super) fn group_of(subscription: &str) -> Option<&str> {
+#[must_use]
+pub fn group_of(subscription: &str) -> Option<&str> {
     match subscription.split_once('/')? {
         ("$share", rest) => rest.split('/').next(),
         (queue @ "$queue", _) => Some(queue),

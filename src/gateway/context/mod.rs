@@ -38,6 +38,7 @@ use crate::delivery::scheduling_delay::SchedulingDelay;
 use crate::log::Log;
 use crate::metrics::NodeFigures;
 use crate::permits::Permits;
+use crate::queues::IdleWorkers;
 use crate::routing::Router;
 use crate::session::calls::pending::PendingCalls;
 use crate::session::credentials::secret::NoEntropy;
@@ -78,6 +79,7 @@ pub struct GatewayContext {
     pub registry: Arc<Registry>,
     pub credentials: Credentials,
     pub(crate) calls: Calls,
+    pub(crate) idle_workers: IdleWorkers,
     pub(crate) monitoring: Monitoring,
     /// Serves MQTT on streams that other fronts accept. The node installs it when it starts.
     pub stream_front: OnceLock<Arc<dyn StreamFront>>,
@@ -183,6 +185,7 @@ impl GatewayContext {
                 router: Router::new(node),
                 pending_credentials: PendingCalls::default(),
             },
+            idle_workers: IdleWorkers::default(),
             monitoring: Monitoring { figures, settings: OnceLock::new() },
             stream_front: OnceLock::new(),
             nodes,

@@ -6,6 +6,7 @@
 pub mod activity;
 pub(crate) mod disconnections;
 pub(crate) mod explanation;
+pub(crate) mod remotes;
 pub(crate) mod search;
 mod subscriptions;
 

@@ -1,11 +1,13 @@
 //! The metrics of this node. What collectors count is cached, and counted again only when somebody asks.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::queues;
 use quorate_domain::collectors::{Collector, CollectorReading, Counted};
 use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
@@ -36,6 +38,7 @@ struct Counting {
     /// One thread counts at a time.
     turn: Arc<Semaphore>,
     newest: Mutex<Newest>,
+    webhooks: Mutex<BTreeSet<String>>,
 }
 
 /// What was counted last.
@@ -53,7 +56,21 @@ impl NodeFigures {
     /// node's: a drained node has metrics too.
     pub(crate) fn new(replication: Replication, supervisor: Supervisor, clock: Clock) -> Self {
         let (turn, newest) = (Arc::new(Semaphore::new(1)), Mutex::default());
-        Self { counting: Arc::new(Counting { replication, clock, turn, newest }), supervisor }
+        Self {
+            counting: Arc::new(Counting {
+                replication,
+                clock,
+                turn,
+                newest,
+                webhooks: Mutex::default(),
+            }),
+            supervisor,
+        }
+    }
+
+    /// Records the queues for which this node has a valid webhook file.
+    pub fn show_webhooks(&self, queues: BTreeSet<String>) {
+        *self.counting.webhooks.lock().unwrap_or_else(PoisonError::into_inner) = queues;
     }
 
     /// All metrics of the process, and the newest figures of all collectors, in the text format of Prometheus. To write
@@ -126,7 +143,10 @@ impl Counting {
         let present = collectors_of(&self.replication.view());
         let is_shown =
             |collector: &Collector| present.contains(&collector.put()) && is_wanted(collector);
+        let listed = queues::reads::list(&self.replication.view(), self.clock.wall_ms());
+        let webhooks = self.webhooks.lock().unwrap_or_else(PoisonError::into_inner).clone();
         exposition(&self.newest().readings, is_shown)
+            + &queues::metrics::exposition(&listed, &webhooks)
     }
 }
 

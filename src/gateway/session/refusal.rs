@@ -82,6 +82,7 @@ pub(crate) fn answer(outcome: &Outcome) -> Answer {
     match outcome {
         Outcome::Done | Outcome::Session { .. } => Answer::Plain(Acknowledged::Done),
         Outcome::Sessions { count, .. } => Answer::Detailed(Reply::Sessions { count: *count }),
+        &Outcome::Jobs { count, stale } => Answer::Detailed(Reply::Jobs { count, stale }),
         Outcome::Lock { sequence } => Answer::Detailed(Reply::Lock { sequence: *sequence }),
         &Outcome::Event { sequence, timestamp_ms } => {
             Answer::Detailed(Reply::Event { sequence, timestamp_ms })

@@ -32,6 +32,8 @@ pub enum Source {
     Rule,
     /// A quota in the security rules.
     Quota,
+    /// This option of `quorate queues put`.
+    QueueOption(&'static str),
     /// The memory that the topics leave.
     Memory,
 }
@@ -123,6 +125,14 @@ limits! {
         "copied topics", "use a narrower selector";
     BranchQuota = "branch_quota", Item("branch"), Quota,
         "topics or bytes", "remove topics or shorten values";
+    QueueJobs = "queue_jobs", Item("work queue"), QueueOption("--max-jobs"),
+        "jobs", "run more workers or drop dead jobs";
+    QueueBytes = "queue_bytes", Item("work queue"), QueueOption("--max-bytes"),
+        "bytes of jobs", "run more workers or drop dead jobs";
+    OverlappingQueues = "overlapping_queues", Item("path"), Fixed(8),
+        "work queues", "use narrower selectors";
+    Receipts = "receipts", Item("request"), Fixed(256),
+        "receipts", "send several smaller requests";
     LargeBodies = "large_bodies", Item("HTTP connection"), Fixed(8),
         "large bodies at a time", "wait for the earlier responses";
     HttpSessions = "http_sessions", Item("node"), Fixed(1_024),
@@ -191,6 +201,10 @@ limits! {
         "handlers", "register one handler for a whole branch";
     IdempotencyKeys = "idempotency_keys", ClusterPool, Memory,
         "idempotency keys of the last ten minutes", "retry later, or combine writes into transactions";
+    JobBytes = "job_bytes", ClusterPool, Memory,
+        "bytes of jobs", "run more workers or drop dead jobs";
+    Queues = "queues", Cluster, Fixed(256),
+        "work queues", "remove a queue";
     Members = "members", Cluster, Fixed(super::MEMBERS_MAX),
         "members", "remove a member";
     Principals = "principals", Cluster, Fixed(super::PRINCIPALS_MAX),
@@ -285,6 +299,7 @@ impl fmt::Display for Exceeded {
             Source::FourTimes(key) => write!(to, ", or raise the setting {key} = {}", value / 4),
             Source::Rule => to.write_str(", or raise the limit of the role in the security rules"),
             Source::Quota => to.write_str(", or raise the quota in the security rules"),
+            Source::QueueOption(option) => write!(to, ", or raise {option}"),
             Source::Memory => to.write_str(", or give the nodes more memory"),
         }
     }

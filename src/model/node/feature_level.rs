@@ -42,6 +42,8 @@ impl FeatureLevel {
     pub const PROVIDERS: Self = Self(8);
     /// The cluster remembers its continuous backup and compresses it. A time series can get older events.
     pub const RECOVERY: Self = Self(8);
+    /// Work queues and webhooks.
+    pub const WORK_QUEUES: Self = Self(8);
     /// The newest that this version can read.
     pub const NEWEST: Self = Self::PACED_WORK;
 }

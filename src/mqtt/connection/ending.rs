@@ -63,6 +63,8 @@ impl Connection {
     /// Informs the log and the client of the end.
     pub(super) async fn finish(&mut self, exit: Exit, end: Option<End>, address: Option<IpAddr>) {
         self.events = None;
+        let is_stopping = matches!(exit.reason, Some((Reason::SHUTTING_DOWN, _)));
+        self.conversation.outgoing.return_jobs(exit.cause != Cause::Goodbye && !is_stopping);
         metrics::mqtt_delivery(0, -(self.in_flight as f64));
         let closing = match end {
             Some(end) => self.session.end(end),

@@ -134,7 +134,7 @@ impl Connection {
                 chunks = next_records(&mut self.events), if pause == Some(Pause::NeedsEvents) => {
                     self.conversation.outgoing.push(chunks);
                 }
-                () = self.conversation.outgoing.read_remainder() => {}
+                () = self.conversation.outgoing.await_sources() => {}
                 () = tokio::task::yield_now(), if has_work => {}
                 () = wait_until(wake) => if let Some(exit) = self.check_deadlines() {
                     break (exit, None);
@@ -226,6 +226,9 @@ impl Connection {
         }
         if let Some(pause) = self.record_pause().filter(|it| self.timers.take_record(*it, now)) {
             self.conversation.record_after(pause);
+        }
+        if !self.conversation.outgoing.jobs.is_empty() && self.is_open() {
+            self.conversation.exchange_jobs(now);
         }
         self.count();
         // Answers may have led to further commands.

@@ -16,6 +16,7 @@ use crate::reasons::{self, Refusal};
 use quorate_domain::command::{Command, Subscribe};
 use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
+use quorate_domain::security::rights::group_of;
 use quorate_gateway::diagnosis::activity::note_refusal;
 
 /// Filters of a packet whose commands are sent together. The next ones follow when these have been answered.
@@ -38,6 +39,8 @@ pub(crate) enum FilterPurpose {
     Unchanged(Qos),
     /// The reason at this place changes if that action is refused.
     Join(String, usize),
+    /// One reason of SUBACK, for the membership of a work queue with this subscription identifier.
+    Work(String, Option<u32>),
     /// One reason of UNSUBACK.
     Unsubscribe { filter: String, keeps_ended: bool },
     /// The next step, or SUBACK or UNSUBACK with the reasons so far.
@@ -91,6 +94,17 @@ impl Conversation {
             (self.incoming.context().replication.shared_view(), self.incoming.session());
         let mut changed = BTreeSet::new();
         for (filter, mut options) in filters {
+            if let Some(queue) = group_of(&filter).filter(|it| view.queues().get(it).is_some()) {
+                let action = self
+                    .join_queue(&view, queue, &filter, options)
+                    .unwrap_or_else(|it| Action::Decided(Err(it)));
+                self.for_filter(action, FilterPurpose::Work(filter, options.subscription_id));
+                continue;
+            }
+            // The queue has been removed, so the filter becomes a shared subscription.
+            if self.outgoing.jobs.leave(&filter) {
+                self.commands.push(end(&filter, false), Purpose::Nothing);
+            }
             if self.format.dialect.is_bridge {
                 // Its messages would come back to it, and those of others would lose the flag Retain.
                 (options.no_local, options.retain_as_published) =
@@ -157,10 +171,11 @@ impl Conversation {
     fn unsubscribe_from(&mut self, filters: impl Iterator<Item = String>) {
         for filter in filters {
             let keeps_ended = self.outgoing.has_unfinished(&filter);
-            let action = match self.outgoing.subscriptions.has(&filter) {
-                true => end(&filter, keeps_ended),
-                false => Action::Decided(Ok(())),
-            };
+            let action =
+                match self.outgoing.subscriptions.has(&filter) || self.outgoing.jobs.has(&filter) {
+                    true => end(&filter, keeps_ended),
+                    false => Action::Decided(Ok(())),
+                };
             self.for_filter(action, FilterPurpose::Unsubscribe { filter, keeps_ended });
         }
     }
@@ -201,7 +216,9 @@ impl Conversation {
     ) {
         let result = result.map_err(|refusal| {
             let refusal = match &purpose {
-                FilterPurpose::Subscribe(filter, ..) | FilterPurpose::Join(filter, _) => {
+                FilterPurpose::Subscribe(filter, ..)
+                | FilterPurpose::Join(filter, _)
+                | FilterPurpose::Work(filter, _) => {
                     let text = format!("subscription to {filter:.128}: {}", refusal.text);
                     note_refusal(self.incoming.context(), self.incoming.session(), &text);
                     refusal.of_limit_at(filter)
@@ -229,13 +246,23 @@ impl Conversation {
             (FilterPurpose::Unsubscribe { filter, keeps_ended }, Ok(())) => {
                 let existed = match keeps_ended {
                     true => self.outgoing.subscriptions.keep(&filter, index),
-                    false => self.outgoing.subscriptions.remove(&filter, request),
+                    false => {
+                        self.outgoing.subscriptions.remove(&filter, request)
+                            || self.outgoing.jobs.leave(&filter)
+                    }
                 };
                 reasons.push(if existed { Reason::SUCCESS } else { Reason::NO_SUBSCRIPTION });
             }
-            (FilterPurpose::Subscribe(..) | FilterPurpose::Unsubscribe { .. }, Err(reason)) => {
-                reasons.push(reason)
+            (FilterPurpose::Work(filter, subscription_id), Ok(())) => {
+                self.outgoing.jobs.join(&filter, subscription_id);
+                reasons.push(Reason(Qos::AtLeastOnce as u8));
             }
+            (
+                FilterPurpose::Subscribe(..)
+                | FilterPurpose::Work(..)
+                | FilterPurpose::Unsubscribe { .. },
+                Err(reason),
+            ) => reasons.push(reason),
             (FilterPurpose::Unchanged(qos), _) => reasons.push(Reason(qos as u8)),
             (FilterPurpose::Join(..), Ok(())) => {}
             (FilterPurpose::Join(filter, place), Err(reason)) => {

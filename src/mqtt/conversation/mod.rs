@@ -5,6 +5,7 @@ mod filter_checks;
 mod filter_limits;
 mod filters;
 mod lifetime;
+mod workers;
 
 use std::sync::Arc;
 
@@ -95,6 +96,8 @@ pub(super) enum Purpose {
     Receipts,
     /// The search for the next remainder.
     Settled,
+    /// The delivery of the jobs that were leased from this queue.
+    Jobs(String),
 }
 
 #[derive(Debug)]
@@ -307,6 +310,7 @@ impl Conversation {
                 self.conclude_filter(*purpose, request, index, result, output)
             }
             (Purpose::Left(filter), _) => _ = self.outgoing.subscriptions.remove(&filter, request),
+            (Purpose::Jobs(queue), _) => self.outgoing.jobs_taken(&queue, index),
             (Purpose::Receipts, Ok(())) => self.outgoing.recorded(),
             (Purpose::Settled, Ok(())) => self.outgoing.find_remainder(),
             (
@@ -328,6 +332,9 @@ impl Conversation {
     ) -> Result<(), Exit> {
         let of_addition = self.refusal.take();
         let refusal = result.err().map(|refusal| of_addition.unwrap_or(refusal));
+        // An acknowledgement would lose a job that the queue accepts later.
+        let may_hide = self.format.hides_refusals
+            && refusal.as_ref().is_none_or(|it| it.code != ErrorCode::QueueFull);
         let refusal = refusal.map(|refusal| {
             self.incoming.report_message(&refusal.text);
             self.format.explain(refusal, reasons::of_publish)
@@ -341,8 +348,7 @@ impl Conversation {
             self.incoming.release(packet_id);
         }
         // It can only acknowledge, which would say that the message is on disk.
-        if refusal.is_some() && self.format.version == Version::Three && !self.format.hides_refusals
-        {
+        if refusal.is_some() && self.format.version == Version::Three && !may_hide {
             return Err(Exit::LOST);
         }
         let (reason, text) = refusal.unwrap_or((Reason::SUCCESS, String::new()));

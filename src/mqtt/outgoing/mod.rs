@@ -1,8 +1,9 @@
-//! The messages for one client. Four sources take turns at one window, in this order:
+//! The messages for one client. Five sources take turns at one window, in this order:
 //!
 //! | source | messages | timer |
 //! |---|---|---|
 //! | `system.rs` | the figures below `$SYS` | the next round |
+//! | `jobs.rs` | the jobs of work queues | none |
 //! | `remainder.rs` | messages that another member of a group has left unacknowledged | the next search |
 //! | `retained.rs` | the retained messages of a subscription | the end of a pause |
 //! | `events.rs` | the session's events, while no retained messages are due | none |
@@ -13,7 +14,7 @@
 pub(super) mod advances;
 mod batch;
 mod events;
-mod filter_map;
+mod jobs;
 mod packets;
 pub(super) mod queue;
 pub(super) mod record;
@@ -33,6 +34,7 @@ use tokio::time::Instant;
 use self::batch::{Batch, Recipient};
 pub(super) use self::events::Chunks;
 use self::events::Events;
+use self::jobs::Jobs;
 use self::packets::Packets;
 use self::remainder::Remainders;
 pub(super) use self::retained::RETAINED_PER_TURN;
@@ -46,7 +48,7 @@ use super::handshake::Accepted;
 use super::names;
 use crate::MqttFront;
 use crate::connection::output::Output;
-use quorate_domain::command::{Command, ReceiptsAdvance, Subscribe};
+use quorate_domain::command::{Command, ReceiptsAdvance, Subscribe, TakeJobs};
 use quorate_domain::id::{Index, Position};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -73,6 +75,7 @@ pub(super) struct Outgoing {
     pub(super) subscriptions: Subscriptions,
     sender: Sender,
     system: System,
+    pub(super) jobs: Jobs,
     remainders: Remainders,
     retained: Retained,
     events: Events,
@@ -112,6 +115,7 @@ impl Outgoing {
             subscriptions: Subscriptions::default(),
             sender: Sender { window, packets, sent: 0 },
             system: System::default(),
+            jobs: Jobs::default(),
             remainders: Remainders::default(),
             retained: Retained::default(),
             events: Events::new(Arc::default()),
@@ -133,6 +137,10 @@ impl Outgoing {
                 continue;
             }
             let mut options = subscriptions::restored(subscription.options.of_front);
+            if subscription.options.is_worker() {
+                self.jobs.join(filter, options.subscription_id);
+                continue;
+            }
             if !subscriptions::awaits_retained(messaging, subscription) {
                 options.retain_handling = RetainHandling::Never;
             }
@@ -145,9 +153,11 @@ impl Outgoing {
     pub(super) fn write(&mut self, output: &mut Output, now: Instant) -> Pause {
         let now_ms = self.recipient.context.clock.wall_ms();
         self.sender.window.put_ready(output);
-        let Self { recipient, subscriptions, sender, system, remainders, retained, events } = self;
+        let Self { recipient, subscriptions, sender, system, jobs, remainders, retained, events } =
+            self;
         let batch = &mut Batch { recipient, subscriptions, sender, output, now, now_ms };
         system.write(batch);
+        jobs.write(batch);
         remainders.write(batch);
         loop {
             if !resend::write(Position::START, batch) {
@@ -251,13 +261,30 @@ impl Outgoing {
         self.remainders.find(&self.recipient, &self.subscriptions, &self.sender.window);
     }
 
-    /// Waits for more messages of a remainder. Cancel-safe.
-    pub(super) fn read_remainder(&mut self) -> impl Future<Output = ()> {
-        self.remainders.read()
+    /// Waits for more messages of a remainder, or for jobs. Cancel-safe.
+    pub(super) async fn await_sources(&mut self) {
+        tokio::select! {
+            biased;
+            () = std::future::poll_fn(|context| self.jobs.poll_woken(context)) => {}
+            () = self.remainders.read() => {}
+        }
+    }
+
+    pub(super) fn job_commands(&mut self, now: Instant) -> Vec<TakeJobs> {
+        self.jobs.commands(&self.recipient, self.sender.window.receive_maximum(), now)
+    }
+
+    pub(super) fn jobs_taken(&mut self, queue: &str, index: Index) {
+        self.jobs.answered(queue, index, &self.recipient);
+    }
+
+    pub(super) fn return_jobs(&mut self, has_failed: bool) {
+        self.jobs.give_back(&self.recipient, has_failed);
     }
 
     /// Takes the client's PUBACK, PUBREC or PUBCOMP; gives the PUBREL that follows at once.
     pub(super) fn acknowledged(&mut self, answer: Acknowledgement) -> Option<Acknowledgement> {
+        self.jobs.acknowledged(answer);
         self.sender.window.acknowledged(answer)
     }
 

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 
 use super::fields::TypeName;
 use super::values::BareValue;
+use crate::queues::WireJob;
 use crate::read::series::TimeSeriesPage;
 use crate::read::{Row, UpdatePage};
 use quorate_model::id::{Index, TopicId};
@@ -113,5 +115,32 @@ impl Serialize for TimeSeriesPage {
         let topic_type = TypeName(self.topic_type);
         Fields { topic_type, events: events.collect(), selected: self.selected }
             .serialize(serializer)
+    }
+}
+
+impl Serialize for WireJob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_map(None)?;
+        fields.serialize_entry("id", &self.id)?;
+        if !self.receipt.is_empty() {
+            fields.serialize_entry("receipt", &self.receipt)?;
+            fields.serialize_entry("lease_ms", &self.lease_ms)?;
+        }
+        fields.serialize_entry("path", &self.path)?;
+        fields.serialize_entry("type", &TypeName(self.value.value_type))?;
+        fields.serialize_entry(
+            "value",
+            &BareValue(self.value.value_type, self.value.bytes.as_deref()),
+        )?;
+        fields.serialize_entry("removed", &self.removed)?;
+        fields.serialize_entry("headers", &self.headers)?;
+        fields.serialize_entry("principal", &self.principal)?;
+        fields.serialize_entry("position", &self.position)?;
+        fields.serialize_entry("timestamp_ms", &self.timestamp_ms)?;
+        fields.serialize_entry("attempt", &self.attempt)?;
+        if let Some(error) = &self.error {
+            fields.serialize_entry("error", error)?;
+        }
+        fields.end()
     }
 }

@@ -141,6 +141,7 @@ struct Fields<'a> {
     set: Option<String>,
     remove: Option<String>,
     publish: Option<String>,
+    done: Option<String>,
     headers: Option<BTreeMap<String, String>>,
     #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
@@ -186,11 +187,11 @@ impl<'a> Fields<'a> {
         }
         let fields: Self =
             serde_json::from_str(step.get()).map_err(|error| invalid(without_place(&error)))?;
-        let actions = [&fields.check, &fields.set, &fields.remove, &fields.publish];
+        let actions = [&fields.check, &fields.set, &fields.remove, &fields.publish, &fields.done];
         let mut paths = actions.iter().copied().flatten();
         let (Some(path), None) = (paths.next(), paths.next()) else {
             return Err(invalid(
-                "a step needs exactly one of `check`, `set`, `remove` and `publish`",
+                "a step needs exactly one of `check`, `set`, `remove`, `publish` and `done`",
             ));
         };
         let path = TopicPath::parse(path)
@@ -253,6 +254,7 @@ impl<'a> Fields<'a> {
                 WireAction::Set { specification, value: typed("value", value, topic_type)? }
             }
             None if self.remove.is_some() => WireAction::Remove,
+            None if self.done.is_some() => WireAction::Done,
             None => WireAction::Check,
         };
         Ok(WireStep { path: path.to_string(), constraint, action })

@@ -52,9 +52,10 @@ use self::views::{ListedView, TopicExplanation, VIEWS_LISTED_MAX, ViewPreview, V
 use super::codec::cbor::{self, blob};
 use super::codec::later_values::{known_items, known_option};
 use super::handshake::Credentials;
+use super::queues;
 use super::topic::WireValue;
 use quorate_model::id::{Index, Position, SessionId};
-use quorate_model::limits::{COLLECTORS_MAX, MEMBERS_MAX};
+use quorate_model::limits::{COLLECTORS_MAX, MEMBERS_MAX, PAGE_ITEMS_MAX};
 
 /// One read.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -256,6 +257,15 @@ pub enum Query {
     /// Delete the cluster's record of its continuous backup.
     #[n(75)]
     ForgetBackup,
+    /// All work queues, by name.
+    #[n(90)]
+    Queues,
+    /// Wait until a work queue has a job for the caller.
+    #[n(91)]
+    AwaitJobs(#[n(0)] queues::JobWait),
+    /// The jobs that a command has leased, or dead jobs.
+    #[n(92)]
+    Jobs(#[n(0)] queues::JobsRead),
 }
 
 /// The new password of a principal.
@@ -625,6 +635,17 @@ pub enum Answer {
         #[cfg_attr(feature = "server", serde(with = "crate::json::values::inline"))]
         json: Bytes,
     },
+    /// All work queues, by name.
+    #[n(90)]
+    Queues(
+        #[cbor(n(0), decode_with = "cbor::list::<_, _, PAGE_ITEMS_MAX>")] Vec<queues::ListedQueue>,
+    ),
+    /// Whether the caller should take jobs now.
+    #[n(91)]
+    JobsReady(#[n(0)] bool),
+    /// Jobs, in order.
+    #[n(92)]
+    Jobs(#[cbor(n(0), decode_with = "cbor::list::<_, _, PAGE_ITEMS_MAX>")] Vec<queues::WireJob>),
     /// The largest users as JSON text: a list of the objects that `quorate sessions usage --json` prints.
     #[n(73)]
     #[cbor(map)]

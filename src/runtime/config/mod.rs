@@ -35,7 +35,7 @@ pub use client::ClientSettings;
 pub use error::ConfigError;
 pub use password_file::read_password;
 #[cfg(feature = "server")]
-pub use quantity::parse_duration;
+pub use quantity::{parse_bytes, parse_duration};
 #[cfg(feature = "server")]
 pub use settings::{NodeSettings, RunFlags};
 #[cfg(feature = "server")]

@@ -9,7 +9,8 @@ const DURATIONS_MS: [(&str, u64); 5] =
 const DURATIONS_US: [(&str, u64); 3] = [("s", 1_000_000), ("ms", 1_000), ("us", 1)];
 
 /// The bytes in `512KiB`, `64MiB`, `1.5GiB`, `1TiB` or `100B`.
-pub(super) fn parse_bytes(text: &str) -> Option<u64> {
+#[must_use]
+pub fn parse_bytes(text: &str) -> Option<u64> {
     parse(text, &SIZES)
 }
 

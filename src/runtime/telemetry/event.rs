@@ -455,6 +455,15 @@ events! {
         nodes."]
     WORKERS_OVERLOADED = "Q-436";
 
+    /// The node has loaded the file of a webhook, and sends the jobs of its queue.
+    #[remedy = "Nothing."]
+    WEBHOOK_LOADED = "Q-440";
+    /// The file of a webhook is missing or invalid, so this node does not send the jobs of its queue.
+    #[remedy = "Read the error, and correct the [file](docs/guides/webhooks.md). The jobs wait unless another node sends them."]
+    WEBHOOK_UNUSABLE = "Q-441";
+    /// The receiver of a webhook did not accept a job. The line is written at most once in ten seconds for each queue.
+    #[remedy = "Read the error, and check the receiver. After status 410, run `quorate queues resume`."]
+    WEBHOOK_FAILS = "Q-442";
     /// Credentials were refused.
     #[remedy = "A client has a wrong password, or somebody is guessing passwords. The field `remote` is the client's \
         address. The field `principal` is empty if no such principal exists."]

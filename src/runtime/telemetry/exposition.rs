@@ -33,6 +33,14 @@ pub fn put_gauge(text: &mut String, name: &str, help: &str) {
     let _written = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
 }
 
+/// Begins a counter or a gauge from the list of metrics.
+pub fn put_listed(text: &mut String, name: &str) {
+    use super::metric_list::{Kind, all};
+    let Some(metric) = all().find(|it| it.name == name) else { return };
+    let kind = if metric.kind == Kind::Counter { "counter" } else { "gauge" };
+    let _written = writeln!(text, "# HELP {name} {}\n# TYPE {name} {kind}", metric.help);
+}
+
 /// Appends a figure of the metric that was begun last.
 pub fn put_sample<'a>(
     text: &mut String,

@@ -63,7 +63,8 @@ pub const CODE: Values = (
         "323", "324", "325", "326", "327", "328", "401", "402", "403", "404", "405", "406", "407",
         "408", "409", "501", "502", "503", "504", "505", "506", "507", "508", "509", "511", "512",
         "513", "514", "515", "599", "601", "602", "603", "604", "605", "606", "607", "608", "609",
-        "701", "702", "703", "711", "721", "722", "723", "724",
+        "701", "702", "703", "711", "721", "722", "723", "724", "731", "732", "733", "734", "735",
+        "736", "737", "738",
     ],
 );
 /// The HTTP statuses of errors.
@@ -123,8 +124,58 @@ pub const GROUPS: &[(&str, &[Metric])] = &[
     ("Continuous backup", BACKUP),
     ("Sessions", SESSIONS),
     ("MQTT", MQTT),
+    ("Work queues", QUEUES),
     ("Connections", CONNECTIONS),
     ("Other nodes", PEERS),
+];
+
+const QUEUE: &[Values] = &[("queue", &[])];
+
+/// These metrics are read from the replicated state for each page, and are not recorded.
+pub const QUEUES: &[Metric] = &[
+    Metric {
+        labels: &[("queue", &[]), ("state", &["waiting", "leased", "retrying", "delayed", "dead"])],
+        ..gauge(
+            "quorate_queue_jobs",
+            Unit::Count,
+            "The jobs in a work queue. All nodes report the same figures for queues.",
+        )
+    },
+    Metric {
+        labels: QUEUE,
+        ..gauge("quorate_queue_bytes", Unit::Bytes, "The estimated memory of the jobs.")
+    },
+    Metric {
+        labels: QUEUE,
+        ..gauge(
+            "quorate_queue_oldest_job_seconds",
+            Unit::Seconds,
+            "For how long the oldest job that is not dead has been due.",
+        )
+    },
+    Metric {
+        labels: QUEUE,
+        ..gauge("quorate_queue_paused", Unit::Count, "1 if the queue is paused.")
+    },
+    counter(
+        "quorate_queue_accepted_total",
+        QUEUE,
+        "Jobs that were published since the queue was created.",
+    ),
+    counter("quorate_queue_done_total", QUEUE, "Jobs that workers have finished."),
+    counter(
+        "quorate_queue_dropped_total",
+        QUEUE,
+        "Jobs that were lost because the queue was full.",
+    ),
+    Metric {
+        labels: QUEUE,
+        ..gauge(
+            "quorate_webhook_configured",
+            Unit::Count,
+            "1 if this node has a valid file for the webhook of the queue.",
+        )
+    },
 ];
 
 /// All metrics.

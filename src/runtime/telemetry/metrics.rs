@@ -571,7 +571,7 @@ pub fn authentication_failed(kind: &'static str) {
 mod tests {
     use std::collections::BTreeSet;
 
-    use crate::telemetry::metric_list::{Kind, all};
+    use crate::telemetry::metric_list::{Kind, QUEUES, all};
 
     #[test]
     fn the_list_has_exactly_the_metrics_that_are_recorded() {
@@ -590,6 +590,7 @@ mod tests {
             Kind::Histogram => "Histogram",
         };
         let listed: BTreeSet<_> = all().map(|metric| (metric.name, kind(metric.kind))).collect();
+        recorded.extend(QUEUES.iter().map(|metric| (metric.name, kind(metric.kind))));
         assert_eq!(recorded, listed);
         assert_eq!(listed.len(), all().count(), "a name is there twice");
     }

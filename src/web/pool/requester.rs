@@ -22,7 +22,7 @@ use crate::pool::driver::{Answer, Asked, CommandAnswer, Failure, Order, Page, ou
 use crate::problem::Problem;
 use quorate_domain::command::authorize::authorize;
 use quorate_domain::command::{Command, OpenTopic, RequestKey};
-use quorate_domain::id::Index;
+use quorate_domain::id::{Index, SessionId};
 use quorate_domain::limits::Limit;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::PathPermission;
@@ -112,6 +112,10 @@ impl Requester {
     #[must_use]
     pub(crate) fn context(&self) -> &Arc<WebContext> {
         &self.context
+    }
+
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        self.caller.admitted.get().map(|admitted| admitted.session)
     }
 
     /// What the requester's principal has taken.

@@ -7,6 +7,7 @@
 //! | `GET`, `DELETE /v1/topics?select=…` | many |
 //! | `POST /v1/updates` | many values, a line for each |
 //! | `POST /v1/transactions` | several changes, all or none |
+//! | `POST /v1/queues/{name}/take`, `/settle` | jobs of a work queue |
 //! | `POST /v1/tickets`, `/v1/login`, `/v1/logout` | credentials for browsers |
 //! | `GET /openapi.json` | the description of all this |
 
@@ -15,8 +16,8 @@ mod answers;
 mod body_encoding;
 mod conditions;
 mod idempotency;
-mod lines;
 mod log_in;
+mod queues;
 pub(crate) mod target;
 mod topic;
 mod topics;
@@ -64,6 +65,8 @@ pub(crate) fn routes() -> Router<Arc<WebContext>> {
         )
         .route("/v1/updates", post(updates::apply))
         .route("/v1/transactions", post(transactions::apply))
+        .route("/v1/queues/{name}/take", post(queues::take))
+        .route("/v1/queues/{name}/settle", post(queues::settle))
         .route("/v1/tickets", post(log_in::ticket))
         .route("/v1/login", post(log_in::log_in))
         .route("/v1/logout", post(log_in::log_out))

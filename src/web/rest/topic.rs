@@ -24,6 +24,7 @@ use quorate_domain::id::Index;
 use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
+use quorate_domain::work_queue::{AT_HEADER, DELAY_HEADER};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::read::{Fetch, Limit};
@@ -99,6 +100,9 @@ pub(super) async fn write(
         let text = "a value cannot be set in parts: send the whole value, without Content-Range";
         return Err(Problem::new(ErrorCode::IncompatibleValue, text));
     }
+    if method == Method::PUT && delay_headers(&headers).next().is_some() {
+        return Err(Problem::new(ErrorCode::InvalidDelay, "PUT stores no headers, so use POST"));
+    }
     let parameters = Parameters::read(uri.query(), &["type"])?;
     let named = parameters.one::<String>("type")?.map(|name| topic_type(&name)).transpose()?;
     let claim = Claim::of(named, &headers);
@@ -159,6 +163,14 @@ pub(super) fn applied(answer: &CommandAnswer) -> Response {
         .into_response()
 }
 
+/// The headers of a request that postpone its job.
+fn delay_headers(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {
+    let text = |name: &str| {
+        Some((name.to_owned(), String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned()))
+    };
+    [DELAY_HEADER, AT_HEADER].into_iter().filter_map(text)
+}
+
 async fn publish(
     requester: &mut Requester,
     path: &TopicPath,
@@ -183,7 +195,11 @@ async fn publish(
         WireValue { value_type: topic_type.code(), bytes: Some(of_body(topic_type, body)?) };
     requester
         .command(
-            &ClientCommand::Publish { path: path.to_string(), value, headers: [].into() },
+            &ClientCommand::Publish {
+                path: path.to_string(),
+                value,
+                headers: delay_headers(headers).collect(),
+            },
             room,
         )
         .await

@@ -25,6 +25,7 @@ fn line(limit: &Limit) -> String {
         Source::Setting(key) => format!("`{key}`"),
         Source::FourTimes(key) => format!("4 × `{key}`"),
         Source::Rule => "[by role](../secure/fair-shares.md#limit-each-user)".to_owned(),
+        Source::QueueOption(option) => format!("[`{option}`](../operate/queues.md#full-queues)"),
         Source::Quota => "[by rule](../secure/quotas.md)".to_owned(),
         Source::Memory => "[by memory](../operate/sizing.md#memory)".to_owned(),
     };

@@ -63,6 +63,8 @@
 //! 54 backup    store u64 · entry u64 · snapshot u64 · reported at u64 · wanted snapshot u64 · stopped u64, from feature level 8 on
 //! 60 keyed     owner u64 · name u128 · request u128 · index u64 · session u64 · request number u64 · log time u64 · outcome,
 //!              from feature level 8 on
+//! 70 work queue CBOR (see `work_queue/queue.rs`), from feature level 8 on
+//! 71 job       CBOR (see `work_queue/job.rs`)                  of the work queue before
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -112,3 +114,5 @@ pub(super) const CONSOLE_TOKEN: u8 = 52;
 pub(super) const LOGOUT: u8 = 53;
 pub(super) const BACKUP: u8 = 54;
 pub(super) const KEYED_ANSWER: u8 = 60;
+pub(super) const WORK_QUEUE: u8 = 70;
+pub(super) const JOB: u8 = 71;

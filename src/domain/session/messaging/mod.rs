@@ -71,6 +71,16 @@ pub struct Messaging {
 }
 
 impl SubscriptionOptions {
+    /// This bit of `of_front` marks the membership of a work queue, which delivers jobs instead of the session's events.
+    pub const WORKER: u64 = 1 << 5;
+    /// The selector of such a subscription. No MQTT client can publish to it.
+    pub const WORKER_SELECTOR: &str = ">$jobs";
+
+    #[must_use]
+    pub fn is_worker(self) -> bool {
+        self.of_front & Self::WORKER != 0
+    }
+
     /// The two marks as they are stored.
     pub(crate) fn flags(self) -> u8 {
         u8::from(self.is_queued) | u8::from(self.is_shared) << 1

@@ -68,6 +68,12 @@ impl Shares {
         selectors.flat_map(|it| it.groups.iter()).flat_map(|group| group.members.iter())
     }
 
+    /// The names of the subscriptions of all groups.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let selectors = self.by_key.values().flat_map(|selectors| selectors.iter());
+        selectors.flat_map(|it| it.groups.iter()).map(Group::name)
+    }
+
     /// Oldest first; none if there is no such group.
     pub(crate) fn members_of(&self, name: &str, selector: &Selector) -> &[Member] {
         let group = self.by_key.get(&key_of(selector)).and_then(|selectors| {

@@ -84,6 +84,8 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         | Query::Lock(_)
         | Query::Reauthenticate(_)
         | Query::BranchMappings(_) => Ok(()),
+        // The queue names the roles of its workers.
+        Query::AwaitJobs(_) | Query::Jobs(_) => Ok(()),
         Query::Fetch(Fetch { selector, .. }) => {
             if rights.decided_everywhere(PathPermission::SelectTopic) == Some(true) {
                 return Ok(());
@@ -104,6 +106,7 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         Query::ClusterStatus
         | Query::Locks(_)
         | Query::Collectors
+        | Query::Queues
         | Query::Metrics(_)
         | Query::MetricHistory
         | Query::NodeDetails(NodeDetail::Settings)

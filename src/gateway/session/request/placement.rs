@@ -80,7 +80,7 @@ pub(crate) fn check(
 
 /// The two logs have no common order, so no command can be atomic in both.
 fn check_steps(steps: &[Step], replicated: &ReplicatedTopics) -> Result<(), InvalidRequest> {
-    check_each(steps, |step| match replicated.contains(&step.path) {
+    check_each(steps, |step| match step.receipt().is_some() || replicated.contains(&step.path) {
         true => Ok(()),
         false => refused(ErrorCode::OtherLog, "a transaction requires replicated topics"),
     })
@@ -122,6 +122,12 @@ fn check_branches(command: &Command, replicated: &ReplicatedTopics) -> Result<()
         }
         Command::PutView(PutView { specification, .. }) => {
             return check_view(specification, replicated);
+        }
+        Command::PutQueue(put)
+            if Selector::parse(&put.options.selector)
+                .is_ok_and(|it| replicated.concern(&it.ranges(), false)) =>
+        {
+            "a queue can only select replicated branches"
         }
         Command::PutRemote(PutRemote { definition }) => {
             let parts = replicated.divide(&PathRange::branch(&definition.branch));

@@ -7,6 +7,7 @@ use super::expense::{is_transaction, priced};
 use super::permission::Permission;
 use super::{End, INVALID_OR_EXPENSIVE, RequestedCommand, Response, Session};
 use crate::log::Log;
+use crate::queues::describe_full;
 use crate::session::calls::missing_topics;
 use crate::session::local_log::SessionCommands;
 use crate::session::refusal::{self, Answer, RETRY_MS};
@@ -20,6 +21,7 @@ use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Answered;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::topic::path::TopicPath;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::Reply;
 use quorate_replication::log_state::{NumberedCommand, Refusal};
@@ -279,6 +281,15 @@ impl Session {
             }
             _ => {}
         }
+        if let &Outcome::Rejected(reason) = outcome
+            && reason == Rejection::QueueFull
+        {
+            let path = topic.and_then(|topic| self.path_of(topic, log));
+            let text =
+                describe_full(&self.context.replication.shared_view(), path.as_ref(), reason);
+            out.push(refused_reply(request, index, ErrorCode::QueueFull, text));
+            return Ok(());
+        }
         if matches!(outcome, Outcome::Rejected(Rejection::QuotaExceeded)) {
             metrics::quota_refused();
             if let Some(text) = topic.and_then(|topic| self.describe_quotas(topic, log)) {
@@ -305,6 +316,9 @@ impl Session {
             Rejection::TooExpensive => {
                 Some("use fewer steps, or compare versions instead of large values".to_owned())
             }
+            full if full == Rejection::QueueFull => {
+                Some(describe_full(&self.context.replication.shared_view(), Some(&path), full))
+            }
             other => {
                 refusal::count(other);
                 other.exceeded().map(|it| it.to_string())
@@ -314,12 +328,18 @@ impl Session {
         Some(refused.at_step(step, path.as_str()).into_reply())
     }
 
+    fn path_of(&self, topic: NamedTopic, log: Log) -> Option<TopicPath> {
+        match topic {
+            NamedTopic::Path(path) => Some(path),
+            NamedTopic::Id(id) => {
+                Some(self.context.delivery(log).view().topic(id)?.info().path.clone())
+            }
+        }
+    }
+
     /// Names the quotas that apply to a topic. None if the topic or its quotas have been removed since.
     fn describe_quotas(&self, topic: NamedTopic, log: Log) -> Option<String> {
-        let path = match topic {
-            NamedTopic::Path(path) => path,
-            NamedTopic::Id(id) => self.context.delivery(log).view().topic(id)?.info().path.clone(),
-        };
+        let path = self.path_of(topic, log)?;
         let view = self.context.replication.view();
         let text = view.configuration().security().store().describe_quotas(&path);
         (!text.is_empty())

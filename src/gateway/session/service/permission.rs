@@ -109,6 +109,12 @@ impl Session {
             .map(|record| self.context.credentials.rights.of(&view, record));
         let rights = newest.as_ref().unwrap_or(&self.rights);
         let asker = Asker { rights, principal: &self.principal };
+        if let Command::TakeJobs(take) = command
+            && view.configuration().feature_level() >= FeatureLevel::WORK_QUEUES
+        {
+            crate::queues::queue_for(&self.context, &view, self.session, &take.queue)
+                .map_err(|it| InvalidRequest::new(it.code, it.text))?;
+        }
         if let Command::Transact(transaction) = command {
             let record = view.session(self.session);
             let tree = record.and_then(|record| self.context.registry.tree_of(&view, record));
@@ -139,6 +145,7 @@ fn permit_step(
     let is_hidden =
         tree.is_some_and(|tree| tree.topic_path(&step.path).as_ref() != Some(&step.path));
     if is_hidden
+        && step.receipt().is_none()
         && !step.is_write()
         && !asker.rights.may(PathPermission::UpdateTopic, step.path.as_str())
     {

@@ -253,6 +253,25 @@ impl Window {
         Ok(Ticket { qos, packet_id, is_repeated })
     }
 
+    pub(super) fn receive_maximum(&self) -> usize {
+        self.in_flight_max
+    }
+
+    /// The ticket of a job. A worker may acknowledge a job of its previous connection on this one, so the identifiers of each
+    /// connection begin elsewhere.
+    pub(super) fn job_ticket(&mut self, lease: Index) -> Ticket {
+        const SCATTER: u16 = 40_503;
+        if self.last_id == 0 {
+            self.last_id = POSITIONAL_IDS
+                + (lease.entry() as u16).wrapping_mul(SCATTER) % (u16::MAX - POSITIONAL_IDS);
+        }
+        Ticket { qos: Qos::AtLeastOnce, packet_id: self.free_id(), is_repeated: false }
+    }
+
+    pub(super) fn job_sent(&mut self, ticket: Ticket) {
+        self.in_flight.insert(ticket.packet_id, (Step::Acknowledged, Bound::None));
+    }
+
     /// Whether a packet identifier is in flight, or will be when the copies have been resent.
     fn is_taken(&self, packet_id: u16) -> bool {
         self.in_flight.contains(packet_id)

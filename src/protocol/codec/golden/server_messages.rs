@@ -63,6 +63,7 @@ pub(super) fn server_messages() -> Vec<(String, ServerMessage)> {
         ("reply-sessions", reply(Reply::Sessions { count: 3 })),
         ("reply-lock", reply(Reply::Lock { sequence: Some(Index(6)) })),
         ("reply-event", reply(Reply::Event { sequence: 3, timestamp_ms: 1_000 })),
+        ("reply-jobs", reply(Reply::Jobs { count: 3, stale: 1 })),
         ("reply-refused", reply(Reply::Refused { code: 309, text: "at byte 3".into() })),
         ("reply-step-refused", {
             let (text, path) = ("step 2 (b)".into(), "b".into());

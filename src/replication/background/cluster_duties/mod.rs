@@ -1,8 +1,9 @@
 //! Commands that the cluster itself needs. Every node records its `start` and its `capacity`; the leader looks after `members`,
-//! `sessions`, `removals`, `spent_topics` and `views`. All members together change the `switches`.
+//! `sessions`, `removals`, `spent_topics`, `queues` and `views`. All members together change the `switches`.
 
 mod capacity;
 mod members;
+mod queues;
 mod recovery;
 mod removals;
 mod sessions;
@@ -94,6 +95,7 @@ impl ClusterDuties {
             self.lead(),
             self.follow_removal_policies(),
             self.follow_views(),
+            self.follow_queues(),
             self.follow_capacity()
         );
     }

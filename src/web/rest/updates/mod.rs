@@ -3,6 +3,7 @@
 //! Lines are sent on as they come, without waiting for the answers of those before. Many programs read
 //! nothing of an answer until they have sent everything, so answers wait here meanwhile.
 
+mod lines;
 mod other_formats;
 
 use std::collections::VecDeque;
@@ -17,13 +18,13 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::lines::{Lines, RawLine};
 use self::other_formats::{BYTE_ORDER_MARK, HistoryOrder, named_refusal, refusal_of_body};
 use crate::client_stream::ClientConnection;
 use crate::pool::{Order, Requester, Submitted};
 use crate::problem::Problem;
 use crate::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
 use crate::rest::body_encoding::check_charset;
-use crate::rest::lines::{Lines, RawLine};
 use crate::rest::target::Parameters;
 use crate::rest::topics::NDJSON;
 use crate::rest::value::Claim;

@@ -166,6 +166,14 @@ impl Reader {
                     .is_some_and(|it| self.machine.keys.insert(it));
                 is_new.then_some(()).ok_or_else(|| body.illegal("keyed answer"))
             }
+            kind::WORK_QUEUE => self
+                .machine
+                .queues
+                .restore_queue(&body.rest())
+                .ok_or_else(|| body.illegal("work queue")),
+            kind::JOB => {
+                self.machine.queues.restore_job(&body.rest()).ok_or_else(|| body.illegal("job"))
+            }
             kind::END => {
                 let (topics, sessions) = (body.u64()?, body.u64()?);
                 let (hash, applied) = (body.u64()?, body.u64()?);
@@ -227,6 +235,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         kind::CAPACITY => (WITH_CONTROL, kind::HEAD..=kind),
         kind::VIEW..=kind::WAITING | kind::PASSING => (WITH_VIEWS, kind::VIEWS..=kind),
         kind::KEYED_ANSWER => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::WORK_QUEUE | kind::JOB => (WITH_VIEWS, kind::HEAD..=kind::JOB),
         kind::END => (VERSION_OLDEST, kind::HEAD..=u8::MAX),
         _ => return false,
     };

@@ -33,6 +33,7 @@ use crate::topic::tree::remotes::Remote;
 use crate::topic::tree::removals::RemovalRecord;
 use crate::trees::BranchMapping;
 use crate::views::{Outputs, Passing, Postponed, Turn, View, Waiting};
+use crate::work_queue::{self, Job};
 
 /// One item of a snapshot.
 pub(super) enum Item<'a> {
@@ -82,6 +83,8 @@ pub(super) enum Item<'a> {
     Logout(u64),
     Backup(BackupRecord),
     KeyedAnswer(&'a KeyedAnswer),
+    WorkQueue(&'a work_queue::Queue),
+    Job(&'a Job),
     End(&'a Machine),
 }
 
@@ -133,6 +136,8 @@ impl Item<'_> {
             Self::Logout(_) => kind::LOGOUT,
             Self::Backup(_) => kind::BACKUP,
             Self::KeyedAnswer(_) => kind::KEYED_ANSWER,
+            Self::WorkQueue(_) => kind::WORK_QUEUE,
+            Self::Job(_) => kind::JOB,
             Self::End(_) => kind::END,
         }
     }
@@ -224,6 +229,8 @@ impl Item<'_> {
                 backup.words().into_iter().for_each(|word| record.put_u64_le(word))
             }
             Self::KeyedAnswer(answer) => record.put_slice(&answer.encode()),
+            Self::WorkQueue(queue) => record.put_slice(&queue.encode()),
+            Self::Job(job) => record.put_slice(&job.encode()),
             Self::End(machine) => body::put_end(record, machine),
         }
     }

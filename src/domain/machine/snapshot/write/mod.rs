@@ -67,6 +67,9 @@ impl<'a> Records<'a> {
             .chain(login_items(configuration.security()))
             .chain(configuration.backup().map(Item::Backup))
             .chain(machine.keys.iter().map(Item::KeyedAnswer))
+            .chain(machine.queues.iter().flat_map(|it| {
+                std::iter::once(Item::WorkQueue(it)).chain(it.jobs().map(Item::Job))
+            }))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {

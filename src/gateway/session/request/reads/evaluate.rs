@@ -12,9 +12,9 @@ use super::configure::{configure, configured};
 use super::rules::QueryRules;
 use super::{Reader, branches, has_ended, topics};
 use crate::context::GatewayContext;
-use crate::diagnosis::explanation;
+use crate::diagnosis::{explanation, remotes};
 use crate::metrics::{definitions, members};
-use crate::remotes;
+use crate::queues;
 use crate::session::calls::requests;
 use crate::session::credentials::external::explanation::explain_token;
 use crate::session::request::cluster::backup_record;
@@ -121,6 +121,11 @@ fn dispatch<'a>(
         Query::TryView(trial) => views::attempt(context, reader, view, trial, left).boxed(),
         Query::Remotes(after) => now(Ok(remotes::page(context, &view, after.as_deref()))),
 
+        Query::Queues => {
+            now(Ok(Answer::Queues(queues::reads::list(&view, context.clock.wall_ms()))))
+        }
+        Query::AwaitJobs(wait) => queues::reads::wait(context, session, wait, left).boxed(),
+        Query::Jobs(read) => now(queues::reads::jobs(context, &view, session, read)),
         Query::Collectors => now(Ok(definitions::list(&view))),
         Query::Metrics(question) => members::metrics(context, session, question, left).boxed(),
         Query::MetricHistory => members::metric_history(context, session, left).boxed(),

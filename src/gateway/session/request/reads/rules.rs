@@ -37,7 +37,7 @@ const TOPICS: QueryRules =
 impl QueryRules {
     pub(crate) fn of(query: &Query) -> Self {
         match query {
-            Query::Fetch(_) | Query::TimeSeries(_) | Query::Branches(_) => TOPICS,
+            Query::Fetch(_) | Query::TimeSeries(_) | Query::Branches(_) | Query::Jobs(_) => TOPICS,
             Query::History(_) | Query::BackupPart(_) => {
                 Self { is_cancelled_at_deadline: true, ..TOPICS }
             }
@@ -91,6 +91,8 @@ impl QueryRules {
             | Query::ExplainTopic(_)
             | Query::TryView(_)
             | Query::Collectors
+            | Query::Queues
+            | Query::AwaitJobs(_)
             | Query::Remotes(_)
             | Query::ClusterStatus
             | Query::RemoveMember(_)

@@ -1,7 +1,8 @@
 //! Maps each command of the protocol to the command of the domain.
 
 use super::{
-    InvalidRequest, headers, idempotency, path, selector, specification, transaction, typed_value,
+    InvalidRequest, headers, idempotency, path, queues, selector, specification, transaction,
+    typed_value,
 };
 use crate::metrics::definitions;
 use crate::session::request::constraint::constraint;
@@ -62,6 +63,9 @@ pub(super) fn domain_command(asked: ClientCommand) -> Result<Command, InvalidReq
                 topic: TopicAction::Keep,
             })
         }
+        ClientCommand::PutQueue { name, options } => queues::put(name, options)?,
+        ClientCommand::ManageQueue { name, action } => queues::manage(name, action)?,
+        ClientCommand::TakeJobs { queue, settle, max } => queues::take(queue, settle, max)?,
         ClientCommand::Once { .. } => return Err(idempotency::misplaced()),
         ClientCommand::RemoveTopics { selector: text, from } => {
             Command::RemoveTopics(RemoveTopics {

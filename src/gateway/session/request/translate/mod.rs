@@ -2,6 +2,7 @@
 
 mod client_command;
 pub(crate) mod idempotency;
+mod queues;
 pub(crate) mod transaction;
 
 use std::collections::BTreeMap;

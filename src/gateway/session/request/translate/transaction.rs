@@ -52,6 +52,13 @@ fn parse_step(wire: &WireStep) -> Result<Step, InvalidRequest> {
             specification: specification.as_ref().map(translate::specification).transpose()?,
             value: translate::typed_value(value.clone())?,
         },
+        WireAction::Done if !wire.constraint.is_empty() => {
+            return Err(InvalidRequest::new(
+                ErrorCode::InvalidTransaction,
+                "`done` has no conditions; add a `check` step",
+            ));
+        }
+        WireAction::Done => StepAction::Done(super::queues::receipt(path.as_str())?),
         WireAction::Remove => StepAction::Remove,
         WireAction::Publish { value, headers } => StepAction::Publish {
             value: translate::typed_value(value.clone())?,

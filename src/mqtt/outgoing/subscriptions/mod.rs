@@ -4,7 +4,9 @@
 //! QoS (bits 0–1) · No Local (2) · Retain As Published (3) · begins with retained messages (4) · identifier, or 0 (32–63)
 //! ```
 
-use super::filter_map::FilterMap;
+mod filter_map;
+
+use self::filter_map::FilterMap;
 use super::packets::Addressed;
 use super::record::{Message, ValueRecord};
 use crate::codec::{FilterOptions, Qos, RetainHandling};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use quorate_storage::Disk;
 use quorate_storage::index::{IndexLocation, MemoryStore};
 
-use super::Retention;
-use super::start::Setup;
+use super::Setup;
+use crate::Retention;
 use quorate_domain::id::NodeId;
 use quorate_domain::limits::FairShare;
 use quorate_domain::node::feature_level::FeatureLevel;

@@ -1,5 +1,7 @@
 //! Builds the parts of a node from the lowest to the highest.
 
+pub(super) mod part_settings;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -7,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use self::part_settings::Disks;
 use super::addresses::{
     await_addresses, client_addresses, listen_settings, spawn_addresses, web_addresses,
 };
@@ -19,9 +22,9 @@ use super::error::NodeError;
 use super::health::{
     publish_local_log_opening, publish_waiting, spawn_health, why_clients_are_kept_out,
 };
-use super::part_settings::{self, Disks};
 use super::remotes::spawn_remote_links;
 use super::shutdown::spawn_quorum_duty;
+use super::webhooks::spawn_webhooks;
 use super::{Environment, ListenAddresses, Network, Node, SimulatedNode, files};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_gateway::{self as gateway, Gateway, GatewayLimits, ListenError, Logs, NodeFigures};
@@ -173,6 +176,9 @@ pub(super) async fn build(
     let (mqtt, gateway) = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());
     gateway.show_settings(settings.to_json());
+    if directory.is_some() {
+        workers.on_worker(0, || spawn_webhooks(&gateway, &settings.dir));
+    }
     let serves_browsers = web_listener.is_some();
     if let Some(listener) = web_listener {
         let nodes = spawn_addresses(supervisor, &replication, web_addresses);

@@ -1,0 +1,75 @@
+//! `quorate queues put`.
+
+use std::time::Duration;
+
+use crate::failure::Failure;
+use crate::output;
+use quorate_client::{Client, JobOrder, QueueOptions};
+use quorate_domain::work_queue::Definition;
+use quorate_runtime::clock::milliseconds;
+use quorate_runtime::config::{parse_bytes, parse_duration};
+use quorate_runtime::supervisor::ExitCode;
+
+#[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags of the command line")]
+pub(super) struct Put {
+    /// The queue's name.
+    name: String,
+    /// The paths whose values become jobs, such as '?orders//'. Each segment must be a literal or `.*`.
+    #[arg(long, value_name = "SELECTOR")]
+    select: String,
+    /// The roles that may take jobs, separated by commas. Administrators always may.
+    #[arg(long, value_name = "ROLES", value_delimiter = ',')]
+    workers: Vec<String>,
+    /// How long a worker has a job unless it extends the lease.
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = |text: &str| parse_duration(text).ok_or("specify a duration such as 30s or 5m"))]
+    lease: Duration,
+    /// The number of attempts after which a job moves to the dead list.
+    #[arg(long, default_value_t = QueueOptions::default().attempts)]
+    attempts: u32,
+    /// Run the jobs of each path one at a time and in order.
+    #[arg(long)]
+    ordered: bool,
+    /// Like --ordered, and a new value replaces the waiting job of its path.
+    #[arg(long)]
+    latest: bool,
+    /// Make a job for each removed topic too.
+    #[arg(long)]
+    removals: bool,
+    /// Let the nodes post the jobs to the URL in their file webhooks/NAME.toml.
+    #[arg(long, requires = "when_full")]
+    webhook: bool,
+    /// Whether a full queue refuses publishers, which is the default, or loses old jobs. A webhook requires this option.
+    #[arg(long, value_parser = ["refuse", "drop-oldest"], value_name = "POLICY")]
+    when_full: Option<String>,
+    /// The number of jobs, including dead jobs, at which the queue is full.
+    #[arg(long, value_name = "JOBS", default_value_t = QueueOptions::default().max_jobs)]
+    max_jobs: u32,
+    /// The memory of the jobs at which the queue is full.
+    #[arg(long, value_name = "SIZE", default_value = "256MiB")]
+    #[arg(value_parser = |text: &str| parse_bytes(text).ok_or("specify a size such as 64MiB"))]
+    max_bytes: u64,
+}
+
+impl Put {
+    pub(super) async fn run(&self, client: &Client) -> anyhow::Result<ExitCode> {
+        crate::topics::wildcards::hint(&self.select);
+        let mut options = QueueOptions::new(&self.select);
+        options.workers = self.workers.iter().map(|role| role.trim().to_owned()).collect();
+        options.lease_ms = milliseconds(self.lease);
+        options.attempts = self.attempts;
+        options.order = match (self.latest, self.ordered) {
+            (true, _) => JobOrder::Latest,
+            (false, true) => JobOrder::Ordered,
+            (false, false) => JobOrder::Any,
+        };
+        options.removals = self.removals;
+        options.webhook = self.webhook;
+        options.drop_oldest = self.when_full.as_deref() == Some("drop-oldest");
+        options.max_jobs = self.max_jobs;
+        options.max_bytes = self.max_bytes;
+        Definition::new(&self.name, options.clone()).map_err(Failure::usage)?;
+        Ok(output::put(client.put_queue(&self.name, options).await?))
+    }
+}

@@ -1,0 +1,153 @@
+//! Decides whether a queue has room for a new job, and adds the job.
+
+use super::pool::Usage;
+use super::{Job, JobContent, JobOrder, JobState, Queue, QueueTable, due_ms};
+use crate::id::Position;
+use crate::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
+
+/// A publisher with at most so many bytes of jobs may always use a reserve.
+const SMALL_BYTES: u64 = 4 << 10;
+/// The most jobs that the search for old jobs to drop examines. They are larger together than any new job.
+const EXAMINED_MAX: usize = 2_048;
+
+/// The circumstances of the command that publishes a job.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Publisher {
+    pub(crate) class: ClientClass,
+    /// The memory that such jobs may take in all queues before they reach the reserve.
+    pub(crate) room_bytes: u64,
+}
+
+impl Queue {
+    /// Whether clients can add this much without reaching a reserve.
+    pub(crate) fn has_room(&self, jobs: u64, bytes: u64) -> bool {
+        let total = self.pool(false).total;
+        total.jobs + jobs <= self.options().max_jobs.into()
+            && total.bytes + bytes <= self.options().max_bytes
+    }
+
+    /// The jobs that a new job of a `latest` queue replaces.
+    fn replaced_by(&self, new: &JobContent) -> Vec<&Job> {
+        if self.options().order != JobOrder::Latest {
+            return Vec::new();
+        }
+        self.indexes
+            .of_path(&new.path)
+            .filter_map(|it| self.job(it.1))
+            .filter(|it| it.state != JobState::Leased)
+            .collect()
+    }
+
+    /// The old jobs that make room for a new job. A publisher who has jobs loses these, so that no flood displaces the jobs of others.
+    fn oldest_for(&self, new: &JobContent, exceeded: Limit) -> Option<Vec<Position>> {
+        let pool = self.pool(new.is_by_cluster);
+        let is_newcomer = pool.usage_of(&new.holder()).jobs == 0
+            && (exceeded == Limit::QueueJobs || new.bytes() <= SMALL_BYTES);
+        let own = pool.jobs_of(new.holder()).filter_map(|it| self.job(it));
+        let candidates = own.chain(self.jobs().take_while(|_| is_newcomer)).take(EXAMINED_MAX);
+        let mut missing_bytes = if exceeded == Limit::QueueJobs { 1 } else { new.bytes() };
+        let mut chosen = Vec::new();
+        for old in candidates.filter(|it| {
+            it.state != JobState::Leased && it.content.is_by_cluster == new.is_by_cluster
+        }) {
+            chosen.push(old.content.position);
+            missing_bytes = missing_bytes.saturating_sub(old.content.bytes());
+            if missing_bytes == 0 {
+                return Some(chosen);
+            }
+        }
+        None
+    }
+
+    fn add(&mut self, mut job: Job) {
+        // A path that changes all the time would never reach a worker if it lost its turn.
+        let mut inherited = None;
+        for former in self.replaced_by(&job.content).into_iter().cloned().collect::<Vec<_>>() {
+            inherited = inherited.or_else(|| former.turn.map(|turn| (Some(turn), former.due_ms)));
+            self.discard(former.content.position);
+        }
+        if job.due_ms <= job.content.published_ms {
+            job.state = JobState::Waiting;
+            (job.turn, job.due_ms) =
+                inherited.unwrap_or_else(|| (self.next_turn(), job.content.published_ms));
+        }
+        self.insert(job);
+    }
+}
+
+impl QueueTable {
+    /// Adds a job to the queues with these names. After a refusal, the caller has to restore the table.
+    pub(crate) fn accept(
+        &mut self,
+        names: &[smol_str::SmolStr],
+        content: JobContent,
+        publisher: Publisher,
+    ) -> Result<(), Exceeded> {
+        // Only a will can still have an invalid delay here.
+        let due_ms = due_ms(&content.headers, content.published_ms).unwrap_or_default();
+        let job = Job::delayed(content, due_ms);
+        for name in names {
+            let Some(queue) = self.get(name) else { continue };
+            let displaced = match self.check_room(queue, &job.content, publisher) {
+                Ok(()) => Some(Vec::new()),
+                Err(exceeded) if queue.options().drop_oldest => {
+                    queue.oldest_for(&job.content, exceeded.limit)
+                }
+                Err(_) if job.content.is_by_cluster => None,
+                Err(exceeded) => return Err(exceeded),
+            };
+            self.change(name, |queue| {
+                queue.totals.accepted += 1;
+                queue.totals.dropped += displaced.as_ref().map_or(1, |it| it.len() as u64);
+                if let Some(displaced) = displaced {
+                    displaced.into_iter().for_each(|old| drop(queue.remove(old)));
+                    queue.add(job.clone());
+                }
+            });
+        }
+        Ok(())
+    }
+
+    fn check_room(
+        &self,
+        queue: &Queue,
+        new: &JobContent,
+        publisher: Publisher,
+    ) -> Result<(), Exceeded> {
+        let mut growth = Usage { jobs: 1, bytes: new.bytes() };
+        for former in
+            queue.replaced_by(new).iter().filter(|it| it.content.is_by_cluster == new.is_by_cluster)
+        {
+            growth = Usage { jobs: 0, bytes: growth.bytes.saturating_sub(former.content.bytes()) };
+        }
+        let usage_in = |queue: &Queue| queue.pool(new.is_by_cluster).usage_of(&new.holder());
+        let check = |limit: Limit, most: u64, total: u64, own: &dyn Fn() -> u64| {
+            let (more, unit) = if limit == Limit::QueueJobs {
+                (growth.jobs, 1)
+            } else {
+                (growth.bytes, SMALL_BYTES)
+            };
+            let total = total + more;
+            let fits = more == 0
+                || total <= most
+                || FairShare::above(most)
+                    .with_unit(unit)
+                    .admits(publisher.class, Demand { total, own: own() + more });
+            fits.then_some(()).ok_or_else(|| limit.at(most))
+        };
+        let total = queue.pool(new.is_by_cluster).total;
+        let own_everywhere = || self.iter().map(|it| usage_in(it).bytes).sum();
+        check(Limit::QueueBytes, queue.options().max_bytes, total.bytes, &|| {
+            usage_in(queue).bytes
+        })?;
+        check(
+            Limit::JobBytes,
+            publisher.room_bytes,
+            self.pool_bytes(new.is_by_cluster),
+            &own_everywhere,
+        )?;
+        check(Limit::QueueJobs, queue.options().max_jobs.into(), total.jobs, &|| {
+            usage_in(queue).jobs
+        })
+    }
+}

@@ -1,0 +1,313 @@
+//! The jobs of the work queues that a client has joined with `$share/QUEUE/FILTER`.
+//!
+//! MQTT cannot extend a lease. Each acknowledgement therefore extends the leases of the client's other jobs: a client that
+//! works through them one by one keeps them, and a client that hangs loses them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::batch::{Batch, Recipient};
+use super::packets::Addressed;
+use super::record::{Message, NEVER};
+use crate::codec::{Acknowledgement, PropertyValue, Qos, Step, id};
+use crate::message::{Envelope, payload_of};
+use crate::names;
+use quorate_domain::command::{Command, TakeJobs};
+use quorate_domain::id::Index;
+use quorate_domain::security::rights::group_of;
+use quorate_domain::work_queue::{Job, JobResult, Receipt, Settlement};
+use quorate_gateway::queues::{await_jobs, queue_for};
+
+/// The most jobs that a connection has of each queue.
+const LEASED_MAX: usize = 16;
+/// The shortest time between two extensions of a lease.
+const EXTENSION_PAUSE: Duration = Duration::from_millis(100);
+/// How often a worker without a queue or without the role checks again.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+const RETURN_PATIENCE: Duration = Duration::from_secs(5);
+/// The user properties that the node sets. A publisher cannot forge them.
+const PROPERTIES: [&str; 4] =
+    ["quorate-job", "quorate-receipt", "quorate-attempt", "quorate-removed"];
+
+/// The client's workers, by queue.
+#[derive(Default)]
+pub(crate) struct Jobs(BTreeMap<String, Worker>);
+
+#[derive(Default)]
+struct Worker {
+    /// The filters with their subscription identifiers. Without any, the worker only settles the jobs that it has.
+    filters: BTreeMap<String, Option<u32>>,
+    phase: Phase,
+    /// In the order in which they are sent.
+    leased: VecDeque<Leased>,
+    settle: Vec<Settlement>,
+}
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Idle,
+    Waiting(BoxFuture<'static, ()>),
+    Woken,
+    /// A command with these settlements is unanswered.
+    Taking(Vec<Settlement>),
+}
+
+struct Leased {
+    receipt: Receipt,
+    /// `None` until the job has been sent.
+    packet_id: Option<u16>,
+    extended_at: Instant,
+}
+
+impl std::fmt::Debug for Jobs {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        to.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Jobs {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn has(&self, filter: &str) -> bool {
+        group_of(filter)
+            .and_then(|name| self.0.get(name))
+            .is_some_and(|it| it.filters.contains_key(filter))
+    }
+
+    pub(crate) fn join(&mut self, filter: &str, subscription_id: Option<u32>) {
+        let worker = self.0.entry(group_of(filter).unwrap_or_default().to_owned()).or_default();
+        worker.filters.insert(filter.to_owned(), subscription_id);
+    }
+
+    /// Returns whether the client had this filter.
+    pub(crate) fn leave(&mut self, filter: &str) -> bool {
+        group_of(filter).and_then(|name| self.0.get_mut(name)?.filters.remove(filter)).is_some()
+    }
+
+    /// Completes when a queue has jobs for the client.
+    pub(super) fn poll_woken(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        for worker in self.0.values_mut() {
+            if let Phase::Waiting(waiting) = &mut worker.phase
+                && waiting.poll_unpin(context).is_ready()
+            {
+                worker.phase = Phase::Woken;
+                return Poll::Ready(());
+            }
+        }
+        Poll::Pending
+    }
+
+    /// The commands that are due. The queues share the client's Receive Maximum equally.
+    pub(super) fn commands(
+        &mut self,
+        recipient: &Recipient,
+        receive_maximum: usize,
+        now: Instant,
+    ) -> Vec<TakeJobs> {
+        self.0.retain(|_, it| {
+            !(it.filters.is_empty() && it.leased.is_empty() && it.settle.is_empty())
+                || matches!(it.phase, Phase::Taking(_))
+        });
+        let share = (receive_maximum / self.0.len().max(1)).clamp(1, LEASED_MAX);
+        self.0
+            .iter_mut()
+            .filter_map(|(name, worker)| worker.command(name, recipient, share, now))
+            .collect()
+    }
+
+    /// Takes the answer to a command, which has leased its jobs at `index` unless it was refused.
+    pub(super) fn answered(&mut self, name: &str, index: Index, recipient: &Recipient) {
+        let Some(worker) = self.0.get_mut(name) else { return };
+        worker.phase = Phase::Idle;
+        if let Some(queue) = recipient.context.replication.shared_view().queues().get(name) {
+            let extended_at = recipient.context.clock.now();
+            let receipts = queue.leased_by(index).filter_map(|job| queue.receipt(job));
+            worker.leased.extend(receipts.map(|receipt| Leased {
+                receipt,
+                packet_id: None,
+                extended_at,
+            }));
+        }
+    }
+
+    pub(super) fn write(&mut self, batch: &mut Batch<'_>) {
+        for (name, Worker { filters, leased, settle, .. }) in &mut self.0 {
+            leased.retain_mut(|Leased { receipt, packet_id, .. }| {
+                if packet_id.is_some() || !batch.takes_more() {
+                    return true;
+                }
+                let Recipient { context, session, .. } = batch.recipient;
+                let view = context.replication.shared_view();
+                let queue =
+                    queue_for(context, &view, *session, name).ok().filter(|_| !filters.is_empty());
+                let Some(job) = queue.and_then(|it| {
+                    it.leased_by(receipt.lease).find(|job| job.content.position == receipt.job)
+                }) else {
+                    settle.push(Settlement::new(receipt, JobResult::Release));
+                    return false;
+                };
+                match send(job, receipt, filters, batch) {
+                    Ok(sent) => *packet_id = Some(sent),
+                    Err(reason) => {
+                        settle.push(Settlement::new(receipt, JobResult::Retry).because(reason))
+                    }
+                }
+                packet_id.is_some()
+            });
+        }
+    }
+
+    pub(super) fn acknowledged(&mut self, answer: Acknowledgement) {
+        for worker in self.0.values_mut().filter(|_| answer.step == Step::Acknowledged) {
+            let place = worker.leased.iter().position(|it| it.packet_id == Some(answer.packet_id));
+            let Some(Leased { receipt, .. }) = place.and_then(|place| worker.leased.remove(place))
+            else {
+                continue;
+            };
+            worker.settle.push(match answer.reason.is_failure() {
+                true => Settlement::new(receipt, JobResult::Reject)
+                    .because(format!("PUBACK with the reason code {:#04x}", answer.reason.0)),
+                false => Settlement::new(receipt, JobResult::Done),
+            });
+        }
+    }
+
+    /// Returns the jobs of a connection that has ended. If the client has failed, its oldest job may be the cause, and uses an attempt.
+    pub(super) fn give_back(&mut self, recipient: &Recipient, has_failed: bool) {
+        for (queue, Worker { phase, leased, mut settle, .. }) in std::mem::take(&mut self.0) {
+            if let Phase::Taking(unanswered) = phase {
+                settle.extend(unanswered);
+            }
+            settle.extend(leased.into_iter().enumerate().map(|(place, job)| {
+                match has_failed && place == 0 && job.packet_id.is_some() {
+                    true => Settlement::new(job.receipt, JobResult::Retry)
+                        .because("the worker's connection was lost"),
+                    false => Settlement::new(job.receipt, JobResult::Release),
+                }
+            }));
+            if settle.is_empty() {
+                continue;
+            }
+            let replication = recipient.context.replication.clone();
+            recipient.context.supervisor.spawn("returned jobs", async move {
+                // If this fails, the leases expire.
+                let _ = replication
+                    .propose(
+                        &Command::TakeJobs(TakeJobs { queue, settle, max: 0 }),
+                        RETURN_PATIENCE,
+                    )
+                    .await;
+            });
+        }
+    }
+}
+
+impl Worker {
+    fn command(
+        &mut self,
+        name: &str,
+        recipient: &Recipient,
+        share: usize,
+        now: Instant,
+    ) -> Option<TakeJobs> {
+        let room = if self.filters.is_empty() {
+            0
+        } else {
+            share.saturating_sub(self.leased.len()) as u16
+        };
+        match self.phase {
+            Phase::Taking(_) => return None,
+            _ if !self.settle.is_empty() => {
+                for job in
+                    self.leased.iter_mut().filter(|it| now >= it.extended_at + EXTENSION_PAUSE)
+                {
+                    job.extended_at = now;
+                    self.settle.push(Settlement::new(&job.receipt, JobResult::Extend));
+                }
+            }
+            Phase::Woken => {}
+            Phase::Idle if room > 0 => {
+                self.phase = Phase::Waiting(wait(recipient, name.to_owned(), room));
+                return None;
+            }
+            Phase::Idle | Phase::Waiting(_) => return None,
+        }
+        self.phase = Phase::Taking(self.settle.clone());
+        Some(TakeJobs {
+            queue: name.to_owned(),
+            settle: std::mem::take(&mut self.settle),
+            max: room,
+        })
+    }
+}
+
+fn wait(recipient: &Recipient, name: String, room: u16) -> BoxFuture<'static, ()> {
+    let context = Arc::clone(&recipient.context);
+    let session = recipient.session;
+    Box::pin(async move {
+        while queue_for(&context, &context.replication.shared_view(), session, &name).is_err() {
+            tokio::time::sleep(REFUSED_PAUSE).await;
+        }
+        await_jobs(&context, &name, room).await;
+    })
+}
+
+/// Returns the packet identifier, or the reason why this client cannot receive the job.
+fn send(
+    job: &Job,
+    receipt: &Receipt,
+    filters: &BTreeMap<String, Option<u32>>,
+    batch: &mut Batch<'_>,
+) -> Result<u16, &'static str> {
+    let content = &job.content;
+    let name = names::name_of(content.path.as_str()).ok_or("the path is no MQTT topic name")?;
+    // A library acknowledges a message for which it has no handler. The selector of the queue may have changed.
+    let matching = filters.iter().find(|(filter, _)| {
+        names::without_share(filter).is_some_and(|it| names::matches(it, &name))
+    });
+    let (_, subscription_id) =
+        matching.ok_or("the worker's MQTT filter does not match the path")?;
+
+    let mut properties = Envelope::of(&content.headers).properties;
+    properties.0.retain(|(_, value)| !matches!(value, PropertyValue::Pair(name, _) if PROPERTIES.contains(&name.as_str())));
+    let texts = [job.id(&receipt.queue), receipt.to_string(), job.attempts.to_string()];
+    let own = PROPERTIES
+        .into_iter()
+        .zip(texts.into_iter().chain(content.is_removal.then(|| "true".to_owned())));
+    properties.0.extend(
+        own.map(|(name, text)| (id::USER_PROPERTY, PropertyValue::Pair(name.to_owned(), text))),
+    );
+    let mut encoded = BytesMut::new();
+    properties.put_content(&mut encoded);
+
+    let payload =
+        payload_of(content.value.value_type, content.value.bytes.as_deref(), &content.headers);
+    let message = Message {
+        qos: Qos::AtLeastOnce,
+        expires_ms: NEVER,
+        properties: &encoded,
+        payload: &payload,
+    };
+    let addressed = Addressed {
+        name: &name,
+        retain: false,
+        subscription_ids: Vec::from_iter(*subscription_id),
+        message,
+    };
+    let ticket = batch.sender.window.job_ticket(receipt.lease);
+    if !batch.sender.put(batch.output, addressed, ticket, batch.now_ms) {
+        return Err("the job exceeds the worker's Maximum Packet Size");
+    }
+    batch.sender.window.job_sent(ticket);
+    Ok(ticket.packet_id)
+}
