@@ -168,3 +168,52 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has restarted {{ $value }} times within an hour.'
           runbook_url: docs/monitoring.md#quoraterestartsoften
+
+      # All nodes report the figures of each queue. The minimum ignores a node that is cut off and still sees finished jobs.
+      # A webhook without a file has its own alert.
+      - alert: QuorateQueueBehind
+        expr: |
+          min by (cluster, queue) (quorate_queue_oldest_job_seconds) > 600
+            unless max by (cluster, queue) (quorate_webhook_configured) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A job of the queue {{ $labels.queue }} has been due for {{ $value | humanizeDuration }}.'
+          runbook_url: docs/monitoring.md#quoratequeuebehind
+
+      - alert: QuorateQueueDeadJobs
+        expr: max by (cluster, queue) (quorate_queue_jobs{state="dead"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The queue {{ $labels.queue }} has dead jobs: {{ $value }}.'
+          runbook_url: docs/monitoring.md#quoratequeuedeadjobs
+
+      # The count is replicated. On a node that replays its log, it falls and rises again, which `increase` would take for losses.
+      - alert: QuorateQueueDropsJobs
+        expr: |
+          max by (cluster, queue) (quorate_queue_dropped_total)
+            > (
+              max by (cluster, queue) (max_over_time(quorate_queue_dropped_total[10m] offset 15m))
+                or 0 * max by (cluster, queue) (quorate_queue_dropped_total)
+            )
+        labels: {severity: warning}
+        annotations:
+          summary: 'The queue {{ $labels.queue }} was full and has lost jobs.'
+          runbook_url: docs/monitoring.md#quoratequeuedropsjobs
+
+      # Each node counts the refusals of its own clients, without the name of the queue.
+      - alert: QuorateQueueRefusesPublishers
+        expr: sum by (cluster) (increase(quorate_limit_refusals_total{limit=~"queue_jobs|queue_bytes|job_bytes"}[5m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'A full queue of the cluster {{ $labels.cluster }} refuses publishers.'
+          runbook_url: docs/monitoring.md#quoratequeuerefusespublishers
+
+      - alert: QuorateWebhookNotConfigured
+        expr: max by (cluster, queue) (quorate_webhook_configured) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'No node has a valid file for the webhook of the queue {{ $labels.queue }}.'
+          runbook_url: docs/monitoring.md#quoratewebhooknotconfigured

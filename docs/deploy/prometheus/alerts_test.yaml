@@ -447,3 +447,100 @@ tests:
             exp_annotations:
               summary: 'n1 has restarted 3 times within an hour.'
               runbook_url: docs/monitoring.md#quoraterestartsoften
+
+  - name: a job stays in its queue, and then only on a node that is cut off
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_oldest_job_seconds{cluster="prod", instance="n1", queue="crm"}', values: '0+60x20 0x10'}
+      - {series: 'quorate_queue_oldest_job_seconds{cluster="prod", instance="n2", queue="crm"}', values: '0+60x30'}
+    alert_rule_test:
+      - {alertname: QuorateQueueBehind, eval_time: 15m}
+      - {alertname: QuorateQueueBehind, eval_time: 25m}
+      - alertname: QuorateQueueBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {cluster: prod, queue: crm, severity: warning}
+            exp_annotations:
+              summary: 'A job of the queue crm has been due for 20m 0s.'
+              runbook_url: docs/monitoring.md#quoratequeuebehind
+
+  - name: a queue has dead jobs
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_jobs{cluster="prod", instance="n1", queue="crm", state="dead"}', values: '0 2x10'}
+      - {series: 'quorate_queue_jobs{cluster="prod", instance="n2", queue="crm", state="dead"}', values: '0 2x10'}
+      - {series: 'quorate_queue_jobs{cluster="prod", instance="n1", queue="mail", state="waiting"}', values: '9x10'}
+    alert_rule_test:
+      - {alertname: QuorateQueueDeadJobs, eval_time: 5m}
+      - alertname: QuorateQueueDeadJobs
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {cluster: prod, queue: crm, severity: warning}
+            exp_annotations:
+              summary: 'The queue crm has dead jobs: 2.'
+              runbook_url: docs/monitoring.md#quoratequeuedeadjobs
+
+  - name: a node replays old losses, and later the queue drops a job
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_dropped_total{cluster="prod", instance="n1", queue="crm"}', values: '7x49 8x30'}
+      - {series: 'quorate_queue_dropped_total{cluster="prod", instance="n2", queue="crm"}', values: '7x30 3 7x17 8x30'}
+    alert_rule_test:
+      - {alertname: QuorateQueueDropsJobs, eval_time: 33m}
+      - {alertname: QuorateQueueDropsJobs, eval_time: 70m}
+      - alertname: QuorateQueueDropsJobs
+        eval_time: 52m
+        exp_alerts:
+          - exp_labels: {cluster: prod, queue: crm, severity: warning}
+            exp_annotations:
+              summary: 'The queue crm was full and has lost jobs.'
+              runbook_url: docs/monitoring.md#quoratequeuedropsjobs
+
+  - name: a new queue drops jobs before its first scrape
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_dropped_total{cluster="prod", instance="n1", queue="crm"}', values: '_x5 4x30'}
+      - {series: 'quorate_queue_dropped_total{cluster="prod", instance="n2", queue="crm"}', values: '_x5 4x30'}
+    alert_rule_test:
+      - {alertname: QuorateQueueDropsJobs, eval_time: 25m}
+      - alertname: QuorateQueueDropsJobs
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: prod, queue: crm, severity: warning}
+            exp_annotations:
+              summary: 'The queue crm was full and has lost jobs.'
+              runbook_url: docs/monitoring.md#quoratequeuedropsjobs
+
+  - name: a full queue refuses the publishers of two nodes
+    interval: 1m
+    input_series:
+      - {series: 'quorate_limit_refusals_total{cluster="prod", instance="n1", limit="queue_jobs"}', values: '0x10 3x20'}
+      - {series: 'quorate_limit_refusals_total{cluster="prod", instance="n2", limit="job_bytes"}', values: '0x10 1x20'}
+      - {series: 'quorate_limit_refusals_total{cluster="prod", instance="n1", limit="queues"}', values: '0+1x30'}
+    alert_rule_test:
+      - {alertname: QuorateQueueRefusesPublishers, eval_time: 9m}
+      - {alertname: QuorateQueueRefusesPublishers, eval_time: 20m}
+      - alertname: QuorateQueueRefusesPublishers
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: critical}
+            exp_annotations:
+              summary: 'A full queue of the cluster prod refuses publishers.'
+              runbook_url: docs/monitoring.md#quoratequeuerefusespublishers
+
+  - name: the last node loses the file of a webhook, which also delays its jobs
+    interval: 1m
+    input_series:
+      - {series: 'quorate_webhook_configured{cluster="prod", instance="n1", queue="crm"}', values: '1x9 0x30'}
+      - {series: 'quorate_webhook_configured{cluster="prod", instance="n2", queue="crm"}', values: '0x40'}
+      - {series: 'quorate_queue_oldest_job_seconds{cluster="prod", instance="n1", queue="crm"}', values: '0x9 0+60x30'}
+    alert_rule_test:
+      - {alertname: QuorateWebhookNotConfigured, eval_time: 14m}
+      - {alertname: QuorateQueueBehind, eval_time: 30m}
+      - alertname: QuorateWebhookNotConfigured
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {cluster: prod, queue: crm, severity: warning}
+            exp_annotations:
+              summary: 'No node has a valid file for the webhook of the queue crm.'
+              runbook_url: docs/monitoring.md#quoratewebhooknotconfigured
