@@ -17,6 +17,7 @@ backup:
   interval: 5s
   snapshotInterval: 6h
   retain: 30d
+webhooks: { secret: receivers }
 serviceAccount: { create: true, name: nodes, annotations: { example.com/role: backup } }
 storage: { size: 1Ti, className: fast }
 resources: { limits: { memory: 2Gi } }

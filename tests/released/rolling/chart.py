@@ -1,15 +1,17 @@
-"""Checks the Helm chart and the manifests without a cluster: chart.py PROGRAM. Needs helm and kubernetes-validate."""
+"""Checks the Helm chart and the manifests: chart.py PROGRAM SCRATCH. Needs helm and kubernetes-validate."""
 
 import json
 import subprocess
 import sys
+import urllib.request
 from pathlib import Path
 
 import kubernetes_validate
 import yaml
 from chart_values import CHART, check_released_values
-from kit import records
+from kit import records, wait
 from manifests import DOMAIN, PLAIN, Manifests
+from stateful_set import StatefulSet, follow_page
 
 # The oldest that the chart allows, and a recent one.
 KUBERNETES = ["1.26", "1.35"]
@@ -79,6 +81,37 @@ def check_backup(changed: str) -> None:
     assert manifests.environment("quorate-0")["AWS_ENDPOINT_URL"] == "http://127.0.0.1:9000"
 
 
+def check_webhooks(plain: str, changed: str) -> None:
+    """The nodes get the files without access for other users, and the restore Job does not get them."""
+    assert "webhooks" not in plain
+    manifests = Manifests(changed)
+    folder = manifests.environment("quorate-0")["QUORATE_DIR"] + "/webhooks"
+    assert {"name": "webhooks", "mountPath": folder, "readOnly": True} in manifests.container["volumeMounts"]
+    (secret,) = (volume["secret"] for volume in manifests.pod["volumes"] if volume["name"] == "webhooks")
+    assert (secret["secretName"], secret["defaultMode"]) == ("receivers", 0o440)
+    restoring = render("--set", "webhooks.secret=receivers,restore.from=/backup,restore.claim=saved")
+    (job,) = (found for found in yaml.safe_load_all(restoring) if found["kind"] == "Job")
+    assert "receivers" not in json.dumps(job)
+
+
+def check_pods_load_webhooks(program: Path, scratch: Path) -> None:
+    """Nodes start on new volumes although the Secret is mounted in their data directories, and they accept its file."""
+    follow_page(program, scratch)
+    file = scratch / "secrets/receivers/crm.toml"
+    file.parent.mkdir()
+    file.write_text(f'url = "http://127.0.0.1:9/"\nsecrets = ["whsec_{"A" * 32}"]\n')
+    cluster = StatefulSet(program, scratch, Manifests(render("--set", "webhooks.secret=receivers")))
+    cluster.create()
+    options = ["--select", "?orders//", "--webhook", "--when-full", "refuse"]
+    subprocess.run([program, "queues", "put", "crm", *options, "--profile", cluster.profile], check=True)
+
+    def has_file(address: str) -> bool:
+        with urllib.request.urlopen(f"http://{address}:{cluster.manifests.port('http')}/metrics", timeout=10) as page:
+            return b'quorate_webhook_configured{queue="crm"} 1' in page.read()
+
+    wait("all nodes have loaded the webhook", lambda: all(has_file(pod.address) for pod in cluster.pods))
+
+
 def check_service_account(plain: str, changed: str) -> None:
     for text, used, created in [
         (plain, None, {}),
@@ -128,7 +161,7 @@ def check_refusals(text: str) -> None:
         raise AssertionError(f"the chart accepts {value}")
 
 
-def main(program: Path) -> None:
+def main(program: Path, scratch: Path) -> None:
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
     plain, changed = render(), render("--values", Path(__file__).with_name("all-values.yaml"))
     assert Manifests(plain).objects == Manifests(PLAIN.read_text()).objects, f"helm template quorate {CHART} > {PLAIN}"
@@ -141,13 +174,15 @@ def main(program: Path) -> None:
     check_mqtt(plain, changed)
     check_issuer_ca(plain, changed)
     check_backup(changed)
+    check_webhooks(plain, changed)
     check_service_account(plain, changed)
     check_workers()
     check_refusals(plain)
     check_reused_values(plain)
     check_released_values()
+    check_pods_load_webhooks(program, scratch)
     print(f"ok: {count} objects are valid for Kubernetes {' and '.join(KUBERNETES)}")
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]).resolve())
+    main(Path(sys.argv[1]).resolve(), Path(sys.argv[2]))

@@ -10,6 +10,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+from kit import Json
 from manifests import Manifests
 
 NETWORK = "10.77.0"
@@ -63,9 +64,20 @@ class Pod:
         for file in network.etc.iterdir():
             self.mount(file, f"/etc/{file.name}")
         for mount in manifests.container["volumeMounts"]:
-            self.mount(self.volume(mount["name"], scratch), mount["mountPath"], mount.get("readOnly", False))
+            self.mount(self.source(mount, scratch), mount["mountPath"], mount.get("readOnly", False))
         if manifests.container["securityContext"]["readOnlyRootFilesystem"]:
             run("mount", "-o", "remount,bind,ro", self.root)
+
+    def source(self, mount: Json, scratch: Path) -> Path:
+        """The kubelet creates a missing `subPath` as root, with the mode of the volume."""
+        volume = self.root.with_name(mount["name"])
+        if not volume.exists():
+            volume = self.volume(mount["name"], scratch)
+        path = volume / str(mount.get("subPath", ""))
+        if not path.exists():
+            path.mkdir()
+            path.chmod(volume.stat().st_mode)
+        return path
 
     def volume(self, name: str, scratch: Path) -> Path:
         """A copy of a secret of `scratch/secrets`, or an empty claim. It belongs to root and to `fsGroup`."""
@@ -86,7 +98,7 @@ class Pod:
         target = self.root / place.lstrip("/")
         target.parent.mkdir(parents=True, exist_ok=True)
         if source.is_dir():
-            target.mkdir()
+            target.mkdir(exist_ok=True)
         else:
             target.touch()
         run("mount", "--bind", "-o", "ro" if is_read_only else "rw", source, target)

@@ -101,8 +101,24 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: secret, mountPath: /etc/quorate, readOnly: true }
+            {{- if (.Values.webhooks).secret }}
+            {{- $dir := clean $settings.dir }}
+            {{- if hasPrefix "/var/lib/quorate/" $dir }}
+            # On a new volume, the next mount would create the data directory without write access for the node.
+            - { name: data, mountPath: {{ quote $dir }}, subPath: {{ trimPrefix "/var/lib/quorate/" $dir | quote }} }
+            {{- end }}
+            - { name: webhooks, mountPath: {{ printf "%s/webhooks" $dir | quote }}, readOnly: true }
+            {{- end }}
       volumes:
         {{- include "quorate.secretVolume" . | nindent 8 }}
+        {{- with (.Values.webhooks).secret }}
+        - name: webhooks
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            # A missing Secret must not keep the nodes from starting.
+            optional: true
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
