@@ -4,16 +4,15 @@
 //! latencies as a client sees them, the servers' processor time, memory and written bytes from
 //! `/proc`.
 
-mod catch_up;
-mod failover;
 mod fanout;
 mod fleet;
 mod interference;
 mod moves;
 mod publish;
+mod queue;
+mod recovery;
 mod report;
 mod requests;
-mod restart;
 mod sessions;
 mod testbed;
 mod topics;
@@ -28,6 +27,7 @@ use futures::StreamExt as _;
 use serde_json::{Map, Value};
 
 use self::interference::{fairness, guesses};
+use self::recovery::{catch_up, failover, restart};
 use quorate_client::Client;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -60,6 +60,8 @@ enum Scenario {
     Publish(publish::Arguments),
     /// Measure request/reply with a handler on the sender's node and on another node.
     Requests(requests::Arguments),
+    /// Measure how fast the jobs of a work queue are published, and taken and acknowledged.
+    Queue(queue::Arguments),
     /// Measure the delivery of one topic to many subscribers.
     Fanout(fanout::Arguments),
     /// Measure the memory per topic, and the time to send all values to a new subscriber.
@@ -89,6 +91,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     match &arguments.scenario {
         Scenario::Publish(arguments) => publish::run(arguments),
         Scenario::Requests(arguments) => requests::run(arguments),
+        Scenario::Queue(arguments) => queue::run(arguments),
         Scenario::Fanout(arguments) => fanout::run(arguments),
         Scenario::Topics(arguments) => topics::run(arguments),
         Scenario::Sessions(arguments) => sessions::run(arguments),

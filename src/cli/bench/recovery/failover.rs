@@ -15,11 +15,11 @@ use quorate_client::{Client, Target};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::report::{Column, Latency, Row, column, latencies, microseconds};
-use super::testbed::Testbed;
-use super::testbed::setup::TestbedArguments;
-use super::workload::Payload;
-use super::{during, pause};
+use crate::bench::report::{Column, Latency, Row, column, latencies, microseconds};
+use crate::bench::testbed::Testbed;
+use crate::bench::testbed::setup::TestbedArguments;
+use crate::bench::workload::Payload;
+use crate::bench::{during, pause};
 
 /// Bytes of each value.
 const VALUE_BYTES: usize = 128;
@@ -57,7 +57,7 @@ pub(crate) struct Arguments {
     testbed: TestbedArguments,
 }
 
-pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub(in crate::bench) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     arguments.testbed.setup("failover", COLUMNS, arguments.nodes).run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
         let targets = testbed.add_topics(&client, 1, VALUE_BYTES).await?;
@@ -71,7 +71,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         report.add(Row {
             window: Some(arguments.window),
             latency: Latency::of(&gaps_us),
-            figures: super::fields(json!({ "gap_max_ms": gaps_us.max() as f64 / 1e3 })),
+            figures: crate::bench::fields(json!({ "gap_max_ms": gaps_us.max() as f64 / 1e3 })),
             settings,
             ..Row::default()
         });

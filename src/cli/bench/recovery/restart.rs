@@ -13,13 +13,13 @@ use quorate_client::{Client, ClientConfig, Patience, Target};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::report::{Column, Row, column, per_second};
-use super::testbed::Testbed;
-use super::testbed::measure::Reading;
-use super::testbed::setup::TestbedArguments;
-use super::topics::read_all;
-use super::workload::Payload;
-use super::workload::closed_loop::ClosedLoop;
+use crate::bench::report::{Column, Row, column, per_second};
+use crate::bench::testbed::Testbed;
+use crate::bench::testbed::measure::Reading;
+use crate::bench::testbed::setup::TestbedArguments;
+use crate::bench::topics::read_all;
+use crate::bench::workload::Payload;
+use crate::bench::workload::closed_loop::ClosedLoop;
 
 /// Bytes of each value.
 const VALUE_BYTES: usize = 128;
@@ -84,7 +84,7 @@ struct Restart {
     first_write: Duration,
 }
 
-pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub(in crate::bench) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let columns = if arguments.kills.is_some() { KILL_COLUMNS } else { COLUMNS };
     arguments.testbed.setup("restart", columns, arguments.nodes).run(async |testbed, report| {
         report.add(measure(testbed, arguments).await?);
@@ -144,7 +144,7 @@ async fn measure(testbed: &mut Testbed, arguments: &Arguments) -> anyhow::Result
         window: Some(WINDOW),
         rate_per_s: Some(per_second(arguments.updates, fill_s)),
         cost,
-        figures: super::fields(figures),
+        figures: crate::bench::fields(figures),
         settings,
         ..Row::default()
     })

@@ -9,9 +9,9 @@ use crate::output;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::report::{Column, Row, column};
-use super::testbed::setup::TestbedArguments;
-use super::workload::closed_loop::ClosedLoop;
+use crate::bench::report::{Column, Row, column};
+use crate::bench::testbed::setup::TestbedArguments;
+use crate::bench::workload::closed_loop::ClosedLoop;
 
 const VALUE_BYTES: usize = 128;
 const TOPICS: u64 = 10_000;
@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
     testbed: TestbedArguments,
 }
 
-pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub(in crate::bench) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     arguments.testbed.setup("catch-up", COLUMNS, 3).run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
         let targets = testbed.add_topics(&client, TOPICS, VALUE_BYTES).await?;
@@ -64,7 +64,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         let settings = testbed.settings(json!({
             "updates": arguments.updates,
         }));
-        let figures = super::fields(json!({ "equal_s": equal.as_secs_f64() }));
+        let figures = crate::bench::fields(json!({ "equal_s": equal.as_secs_f64() }));
         report.add(Row { figures, settings, ..Row::default() });
         Ok(())
     })
