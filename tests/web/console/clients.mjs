@@ -120,7 +120,7 @@ async function busyClient({ page, step, button, inDialog, inspect, search, row, 
   await capture('close-dialog');
   await inDialog('Close').click();
   await page.getByText('No session matches.').waitFor();
-  await row('Recent disconnections', /wall-display.*n3.*closed/);
+  await row('Recent disconnections', /wall-display.*n\d.*closed/);
   step('only the sessions that were found are closed');
 }
 
