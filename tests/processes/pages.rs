@@ -1,6 +1,6 @@
 //! Runs the examples of pages under `docs/`, and of the README, as the pages show them.
 //!
-//! A block that begins with `# NAME.toml` or `# NAME.txt` is written to that file. In a `console` block, a line with a
+//! A block that begins with `# NAME.toml`, `# NAME.txt` or `# NAME.py` is written to that file. In a `console` block, a line with a
 //! prompt (`$ `, or `n1$ ` on one machine of several) is run by bash, and the lines below it are its output; `…` stands
 //! for any text. Nodes, and commands that end with `&` or `# until Ctrl-C`, run until the end of the page. Rust blocks
 //! are compiled by `cargo test --doc`.
@@ -52,7 +52,7 @@ impl Reader {
         while let Some(block) = parts.next() {
             let (language, text) = block.split_once('\n').unwrap_or((block, ""));
             match language {
-                "toml" | "text" => self.write(text),
+                "toml" | "text" | "python" => self.write(text),
                 "console" => {
                     for step in steps(text) {
                         self.run(&step);
@@ -70,7 +70,7 @@ impl Reader {
     fn write(&self, text: &str) {
         // Others are parts of a file.
         let name = text.lines().next().and_then(|line| line.strip_prefix("# "));
-        let name = name.filter(|name| name.ends_with(".toml") || name.ends_with(".txt"));
+        let name = name.filter(|name| [".toml", ".txt", ".py"].iter().any(|it| name.ends_with(it)));
         let Some(name) = name else { return };
         fs::write(self.dir.path().join(name), format!("{text}\n")).unwrap();
     }
@@ -358,6 +358,24 @@ fn the_examples_of_server_sent_events_print_what_the_page_shows() {
 #[test]
 fn the_examples_of_transactions_print_what_the_page_shows() {
     assert!(follow_over_http(&page("docs/guides/transactions.md")) >= 15);
+}
+
+#[test]
+fn the_examples_of_work_queues_print_what_the_page_shows() {
+    // `tests/python/test_page.py` runs the worker that needs Paho.
+    let pages = pages(&[
+        "docs/guides/work-queues.md",
+        "docs/operate/queues.md",
+        "docs/clients/http-workers.md",
+        "docs/mqtt/workers.md",
+    ]);
+    assert!(follow_over_http(&pages) >= 30);
+}
+
+#[test]
+fn the_examples_of_webhooks_print_what_the_page_shows() {
+    let page = page("docs/guides/webhooks.md").replace("8080", &free_base_port().to_string());
+    assert!(follow_over_http(&page) >= 9);
 }
 
 #[test]

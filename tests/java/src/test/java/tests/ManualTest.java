@@ -27,6 +27,7 @@ class ManualTest extends ClusterCase {
                 .replace("quorate-dev", CLUSTER.toString());
         String rest = blocks.stream().map(block -> "\n{\n" + block + "}\n").collect(Collectors.joining());
         Files.writeString(dir.resolve("Hello.java"), program.replace("\n        }\n    }\n}", rest + "}}}"));
+        run("", System.getenv("QUORATE_PROGRAM"), "queues", "put", "mail", "--select", "?mail//");
         String output = run("", JAVA, "-cp", System.getProperty("java.class.path"), dir + "/Hello.java");
         var promised = Pattern.compile("// prints (.*)")
                 .matcher(program + rest)
