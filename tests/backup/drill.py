@@ -22,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "released/lib"))
 from drill_devices import LOGIN, VARIANTS, Fleet  # noqa: E402
 from drill_features import Credentials, Locks, Oracle, Policies, RemoteLink, Transactions, UndoneRemoval, values  # noqa: E402
 from drill_manual import manual_command, manual_script, shell  # noqa: E402
+from drill_queues import Queues  # noqa: E402
 from kit import Cluster, empty_directory, kill_all, say, wait  # noqa: E402
 
 USAGE = 2
@@ -58,8 +59,10 @@ class Drill:
         self.clusters = [self.production, self.clone, self.remote]
         context = (self.production, self.oracle, clients)
         self.locks = Locks(*context)
+        self.queues = Queues(*context)
         self.features = [
             self.locks,
+            self.queues,
             Credentials(*context),
             Transactions(*context),
             Policies(*context),
@@ -121,6 +124,7 @@ class Drill:
             self.commands_in_files[file] = self.fleet.send(f"just before {file}")
             self.production.run("backup", *directory, file)
         self.commands = self.fleet.send("just before the point")
+        self.queues.just_before()
         self.point = self.mark(self.production)
         self.fleet.send("after the point")
         for feature in self.features:
