@@ -8,7 +8,7 @@
 //!
 //! Neither the figures nor their ratios carry over to another machine or another hour: compare only within one run.
 //!
-//! NATS uses JetStream for durable updates, and core publish and subscribe over TLS for fan-out and for requests. A round
+//! NATS uses JetStream for durable updates and work queues, and core publish and subscribe over TLS for fan-out and for requests. A round
 //! measures each scenario with each program, and the order of the programs rotates from round to round. Each run starts new
 //! servers in a scratch directory and ends them before the next run. Quorate is measured with `quorate bench`, NATS with the
 //! client here, which uses the same keys, windows and values, and the same second of warm-up. The report shows the median,
@@ -41,6 +41,8 @@ use crate::scenario::{Load, Scenario};
 
 /// Time limit for starting, filling and stopping servers, in addition to the measured time.
 const OVERHEAD_MAX: Duration = Duration::from_secs(150);
+/// The same for a work queue, which also has to be emptied.
+const QUEUE_OVERHEAD_MAX: Duration = Duration::from_secs(600);
 /// Attempts to remove a scratch directory in which a stopping server may still create a file.
 const REMOVALS_MAX: u32 = 40;
 
@@ -60,7 +62,8 @@ pub(crate) struct Arguments {
     /// The NATS server, 2.14 or later; without it `nats-server` on the PATH.
     #[arg(long, value_name = "PATH")]
     nats: Option<PathBuf>,
-    /// How long each run is measured, after a second to warm up.
+    /// How long each run is measured, after a second to warm up. A queue that is first filled and then emptied gets
+    /// 20,000 jobs for each second.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
     /// Runs of each server in each scenario.
@@ -141,23 +144,25 @@ struct Programs<'a> {
 impl Programs<'_> {
     /// Measures each scenario once. Scenarios that are the same load for a program share its run.
     fn round(&self, round: u32, scenarios: &[Scenario], report: &mut Report) -> anyhow::Result<()> {
-        let mut runs: Vec<(Who, Load, Figures)> = Vec::new();
+        let mut runs: Vec<(Who, Load, Vec<Figures>)> = Vec::new();
         for scenario in scenarios {
             let (mut peer, mut ours, mut baseline) = (None, None, None);
-            for who in order(round, self.baseline.is_some()) {
+            let has_baseline = self.baseline.as_ref().is_some_and(|it| it.can_run(scenario.load));
+            for who in order(round, has_baseline) {
                 let load = match self.quorate(who) {
                     Some(quorate) => quorate.equivalent(scenario.load),
                     None => nats::equivalent(scenario.load),
                 };
                 let figures = match runs.iter().find(|run| (run.0, run.1) == (who, load)) {
-                    Some(&(_, _, figures)) => figures,
+                    Some((_, _, phases)) => phases[scenario.phase],
                     None => {
                         let name = format!("round {}, {}, {who:?}", round + 1, scenario.name);
                         let began = Instant::now();
-                        let figures = self.run(who, load, report).with_context(|| name.clone())?;
+                        let phases = self.run(who, load, report).with_context(|| name.clone())?;
+                        let figures = phases[scenario.phase];
                         let seconds = began.elapsed().as_secs_f64();
                         eprintln!("{name}: {:.0}/s (took {seconds:.1} s)", figures.rate_per_s);
-                        runs.push((who, load, figures));
+                        runs.push((who, load, phases));
                         figures
                     }
                 };
@@ -181,11 +186,13 @@ impl Programs<'_> {
         }
     }
 
-    fn run(&self, who: Who, load: Load, report: &mut Report) -> anyhow::Result<Figures> {
+    fn run(&self, who: Who, load: Load, report: &mut Report) -> anyhow::Result<Vec<Figures>> {
         // The client of NATS has as many threads as the client of `quorate bench`.
         let mut builder = match load {
             Load::Fanout { .. } => Builder::new_multi_thread(),
-            Load::Publish { .. } | Load::Requests { .. } => Builder::new_current_thread(),
+            Load::Publish { .. } | Load::Requests { .. } | Load::Queue(_) => {
+                Builder::new_current_thread()
+            }
         };
         let runtime = builder.worker_threads(2).enable_all().build()?;
         let run = async {
@@ -198,7 +205,9 @@ impl Programs<'_> {
             }
             Ok(figures)
         };
-        let limit = self.time + OVERHEAD_MAX;
+        let overhead =
+            if matches!(load, Load::Queue(_)) { QUEUE_OVERHEAD_MAX } else { OVERHEAD_MAX };
+        let limit = self.time + overhead;
         runtime.block_on(async {
             let mut terminate = signal(SignalKind::terminate())?;
             tokio::select! {

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use tokio::process::Command;
 
 use crate::figures::Figures;
+use crate::scenario::queue::{self, QueueLoad};
 use crate::scenario::{Load, REQUEST_BYTES, TOPICS};
 
 /// Characters of a failed run's messages that are shown.
@@ -24,6 +25,8 @@ pub(crate) struct Quorate {
     pub(crate) program: PathBuf,
     /// Whether `bench requests` has `--poll`, and accepts 64 requests in flight.
     pub(crate) can_poll: bool,
+    /// Whether it has `bench queue`.
+    pub(crate) has_queues: bool,
 }
 
 impl Quorate {
@@ -38,7 +41,14 @@ impl Quorate {
         let help = help.with_context(|| format!("cannot start {path}"))?;
         ensure!(help.status.success(), "{path} has no subcommand `bench requests`");
         let can_poll = String::from_utf8_lossy(&help.stdout).contains("--poll");
-        Ok(Self { program: program.to_owned(), can_poll })
+        let help = std::process::Command::new(program).args(["bench", "queue", "--help"]).output();
+        let has_queues = help.is_ok_and(|help| help.status.success());
+        Ok(Self { program: program.to_owned(), can_poll, has_queues })
+    }
+
+    /// Whether this program has the benchmark for a load.
+    pub(crate) fn can_run(&self, load: Load) -> bool {
+        self.has_queues || !matches!(load, Load::Queue(_))
     }
 
     /// The nearest load that this program can run.
@@ -52,7 +62,7 @@ impl Quorate {
                 window: window.min(EARLIER_WINDOW_MAX),
                 is_polling: false,
             },
-            Load::Requests { .. } | Load::Fanout { .. } => load,
+            Load::Requests { .. } | Load::Fanout { .. } | Load::Queue(_) => load,
         }
     }
 
@@ -63,7 +73,7 @@ impl Quorate {
         })
     }
 
-    /// Runs one scenario on a cluster below `scratch`; returns the figures and the settings.
+    /// Runs one scenario on a cluster below `scratch`; returns the figures of each phase and the settings.
     ///
     /// # Errors
     /// When the program fails or prints no figures.
@@ -72,12 +82,13 @@ impl Quorate {
         load: &Load,
         scratch: &Path,
         time: Duration,
-    ) -> anyhow::Result<(Figures, Map<String, Value>)> {
+    ) -> anyhow::Result<(Vec<Figures>, Map<String, Value>)> {
         // Its nodes end with it: each watches a pipe from it.
         let output = Command::new(&self.program)
             .arg("bench")
             .args(arguments(load))
-            .args(["--json", "--seconds", &time.as_secs().to_string(), "--dir"])
+            .args(extent(load, time))
+            .args(["--json", "--dir"])
             .arg(scratch)
             .stdin(Stdio::null())
             .kill_on_drop(true)
@@ -88,7 +99,23 @@ impl Quorate {
         let last = messages.chars().count().saturating_sub(MESSAGE_CHARS_MAX);
         let messages: String = messages.chars().skip(last).collect();
         ensure!(output.status.success(), "{}: {messages}", output.status);
-        figures_of(&String::from_utf8_lossy(&output.stdout)).context(messages)
+        let output = String::from_utf8_lossy(&output.stdout);
+        let (last, settings) = figures_of(&output).context(messages)?;
+        if let Load::Queue(QueueLoad::Phases { .. }) = load {
+            let (first, _) = figures_of(output.lines().next().unwrap_or_default())?;
+            return Ok((vec![first, last], settings));
+        }
+        Ok((vec![last], settings))
+    }
+}
+
+/// The argument that determines how long a load is measured.
+fn extent(load: &Load, time: Duration) -> [String; 2] {
+    match load {
+        Load::Queue(QueueLoad::Phases { .. }) => {
+            ["--jobs".to_owned(), queue::jobs_for(time).to_string()]
+        }
+        _ => ["--seconds".to_owned(), time.as_secs().to_string()],
     }
 }
 
@@ -123,6 +150,26 @@ pub(crate) fn arguments(load: &Load) -> Vec<String> {
                 arguments.extend(["--poll", POLL].map(str::to_owned));
             }
             arguments.insert(0, "requests".to_owned());
+        }
+        Load::Queue(load) => {
+            set("window", queue::WINDOW);
+            set("paths", queue::PATHS);
+            set("nodes", 3);
+            match load {
+                QueueLoad::Phases { is_ordered } => {
+                    set("workers", queue::WORKERS);
+                    arguments.extend(is_ordered.then(|| "--ordered".to_owned()));
+                }
+                QueueLoad::Backlog { waiting } => {
+                    set("workers", queue::WORKERS);
+                    set("waiting", waiting);
+                }
+                QueueLoad::Idle { workers } => {
+                    set("idle-workers", workers);
+                    set("rate", queue::IDLE_RATE);
+                }
+            }
+            arguments.insert(0, "queue".to_owned());
         }
     }
     arguments

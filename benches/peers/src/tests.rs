@@ -6,6 +6,7 @@ use crate::figures::{Figures, Spread, latencies};
 use crate::meter::cpu_s;
 use crate::nats::batch::Batch;
 use crate::nats::protocol::{Frame, frame, put_publish};
+use crate::nats::queue::ledger::Ledger;
 use crate::quorate_bench::{Quorate, arguments, figures_of};
 use crate::report::{BASELINE, PEER, Round, ratio, row, table};
 use crate::scenario::{SCENARIOS, chosen};
@@ -36,7 +37,7 @@ fn each_program_is_first_in_turn() {
 #[test]
 fn a_program_gets_only_the_flags_that_it_has() {
     let line = |can_poll, name: &str| {
-        let program = Quorate { program: "quorate".into(), can_poll };
+        let program = Quorate { program: "quorate".into(), can_poll, has_queues: can_poll };
         let load = chosen(&[name.to_owned()]).unwrap()[0].load;
         arguments(&program.equivalent(load)).join(" ")
     };
@@ -44,6 +45,25 @@ fn a_program_gets_only_the_flags_that_it_has() {
     assert_eq!(line(false, "polling"), line(true, "same node$"));
     assert!(line(true, "in flight").starts_with("requests --window 64 "));
     assert!(line(false, "in flight").starts_with("requests --window 60 "));
+    assert!(line(true, "in order").ends_with("--paths 100 --nodes 3 --workers 4 --ordered"));
+}
+
+#[test]
+fn a_program_without_queues_skips_their_scenarios() {
+    let program = Quorate { program: "quorate".into(), can_poll: true, has_queues: false };
+    for scenario in SCENARIOS {
+        assert_eq!(program.can_run(scenario.load), !scenario.name.starts_with("queue"));
+    }
+}
+
+#[test]
+fn unknown_repeated_and_overtaking_jobs_are_errors() {
+    let ledger = Ledger::new(true);
+    assert_eq!([ledger.publish(), ledger.publish()], [0, 1]);
+    let accepted = [1, 0, 0, 1, 2].map(|number| ledger.receive(number).is_ok());
+    assert_eq!(accepted, [false, true, false, true, false]);
+    ledger.finish();
+    assert_eq!(ledger.open(), 1);
 }
 
 #[test]
@@ -66,12 +86,12 @@ fn a_batch_is_acknowledged_cumulatively() {
 fn frames_are_read_in_any_pieces() {
     let stream = b"INFO {\"a\":1}\r\nPING\r\nMSG a.b 1 5\r\nx\r\ny\n\r\nMSG a 7 _INBOX.1 0\r\n\r\n\
         HMSG h 1 12 14\r\nNATS/1.0\r\n\r\nhi\r\n+OK\r\n-ERR 'no'\r\nPONG\r\n";
-    let message = |subject, payload| Frame::Message { subject, payload };
+    let message = |subject, payload| Frame::Message { subject, reply: None, payload };
     let expected = [
         Frame::Info,
         Frame::Ping,
         message(b"a.b", b"x\r\ny\n"),
-        message(b"a", b""),
+        Frame::Message { subject: b"a", reply: Some(b"_INBOX.1"), payload: b"" },
         message(b"h", b"hi"),
         Frame::Ok,
         Frame::Error(b"'no'"),

@@ -101,11 +101,24 @@ impl Connection {
         &mut self,
         mut take: impl FnMut(&[u8], &[u8], &mut Vec<u8>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
+        self.messages_with_replies(|subject, _, payload, outgoing| take(subject, payload, outgoing))
+    }
+
+    /// Like [`messages`](Self::messages), with each message's reply subject after its subject.
+    ///
+    /// # Errors
+    /// When the server reports an error, or `take` does.
+    pub(crate) fn messages_with_replies(
+        &mut self,
+        mut take: impl FnMut(&[u8], Option<&[u8]>, &[u8], &mut Vec<u8>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let mut done = 0;
         while let Some((frame, length)) = frame(self.incoming.get(done..).unwrap_or(&[]))? {
             done += length;
             match frame {
-                Frame::Message { subject, payload } => take(subject, payload, &mut self.outgoing)?,
+                Frame::Message { subject, reply, payload } => {
+                    take(subject, reply, payload, &mut self.outgoing)?
+                }
                 Frame::Ping => self.outgoing.extend_from_slice(b"PONG\r\n"),
                 Frame::Error(complaint) => bail!("{}", String::from_utf8_lossy(complaint)),
                 Frame::Info | Frame::Pong | Frame::Ok => {}

@@ -6,8 +6,10 @@ pub(crate) mod connection;
 mod fanout;
 pub(crate) mod protocol;
 mod publish;
+pub(crate) mod queue;
 mod requests;
 pub(crate) mod server;
+mod stream;
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,11 +28,11 @@ pub(crate) fn equivalent(load: Load) -> Load {
         Load::Requests { is_remote, window, .. } => {
             Load::Requests { is_remote, window, is_polling: false }
         }
-        Load::Publish { .. } | Load::Fanout { .. } => load,
+        Load::Publish { .. } | Load::Fanout { .. } | Load::Queue(_) => load,
     }
 }
 
-/// Starts servers in `dir`, measures for `time`, ends them, and removes `dir`.
+/// Starts servers in `dir`, measures for `time`, ends them, and removes `dir`. Returns the figures of each phase.
 ///
 /// # Errors
 /// When a server does not start or ends, or refuses something.
@@ -39,8 +41,9 @@ pub(crate) async fn run(
     dir: &Path,
     load: &Load,
     time: Duration,
-) -> anyhow::Result<Figures> {
-    match *load {
+) -> anyhow::Result<Vec<Figures>> {
+    let figures = match *load {
+        Load::Queue(load) => return queue::run(program, dir, load, time).await,
         Load::Publish { window, value_bytes, is_batched } => {
             publish::run(program, dir, window, value_bytes as usize, is_batched, time).await
         }
@@ -50,5 +53,6 @@ pub(crate) async fn run(
         Load::Requests { is_remote, window, .. } => {
             requests::run(program, dir, is_remote, window as usize, time).await
         }
-    }
+    };
+    Ok(vec![figures?])
 }

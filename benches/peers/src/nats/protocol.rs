@@ -25,6 +25,7 @@ pub(crate) enum Frame<'a> {
     /// A message of a subscription; its headers are left out.
     Message {
         subject: &'a [u8],
+        reply: Option<&'a [u8]>,
         payload: &'a [u8],
     },
     Ping,
@@ -55,12 +56,14 @@ pub(crate) fn frame(bytes: &[u8]) -> anyhow::Result<Option<(Frame<'_>, usize)>> 
     let subject = words.next().context("a message without a subject")?;
     let body_bytes = number(words.next_back())?;
     let head_bytes = if is_headed { number(words.next_back())? } else { 0 };
+    // The number of the subscription comes before the reply subject.
+    let reply = words.nth(1);
     ensure!(body_bytes <= MESSAGE_BYTES_MAX, "a message of {body_bytes} bytes");
     let Some(body) = rest.get(..body_bytes) else { return Ok(None) };
     let Some(close) = rest.get(body_bytes..body_bytes + 2) else { return Ok(None) };
     ensure!(close == b"\r\n", "a message that does not end in CR LF");
     let payload = body.get(head_bytes..).context("headers longer than their message")?;
-    Ok(Some((Frame::Message { subject, payload }, end + 1 + body_bytes + 2)))
+    Ok(Some((Frame::Message { subject, reply, payload }, end + 1 + body_bytes + 2)))
 }
 
 fn short(line: &[u8]) -> anyhow::Result<Frame<'_>> {

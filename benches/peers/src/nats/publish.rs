@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use hdrhistogram::Histogram;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use crate::figures::{Figures, latencies};
@@ -17,21 +17,11 @@ use super::WARM_UP;
 use super::batch::Batch;
 use super::connection::Connection;
 use super::protocol::put_publish;
-use super::server::{Program, Servers};
+use super::server::Program;
+use super::stream;
 
 /// Unanswered updates while the keys get their first values.
 const FILL_WINDOW: u32 = 1_024;
-/// How long a new cluster may take to create the bucket and elect its leader.
-const BUCKET_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long to wait for an answer that a cluster without a leader may never send.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The bucket of a new cluster occasionally gets no leader, which should not end a comparison of many rounds.
-const STARTS_MAX: u32 = 2;
-/// The error code of JetStream for too few servers.
-const NO_PEERS: u32 = 10_005;
-/// Subject for the answers during set-up.
-const INBOX: &str = "_INBOX.setup";
 /// Subject for the answers to updates, followed by the update's place in the window.
 const ANSWERS: &str = "_INBOX.u";
 
@@ -47,20 +37,8 @@ pub(crate) async fn run(
     is_batched: bool,
     time: Duration,
 ) -> anyhow::Result<Figures> {
-    let mut starts = 0;
-    let (servers, leader) = loop {
-        starts += 1;
-        let mut servers = Servers::cluster(program, dir)?;
-        let setup = servers.connect(1, None).await?;
-        match tokio::time::timeout(BUCKET_TIMEOUT, make_bucket(setup, is_batched)).await {
-            Ok(leader) => break (servers, leader?),
-            Err(_) if starts < STARTS_MAX => {
-                eprintln!("the bucket has no leader; starting NATS again")
-            }
-            Err(error) => return Err(error).context("the bucket has no leader in time"),
-        }
-        servers.stop().await?;
-    };
+    let (servers, leader) =
+        stream::start(program, dir, async |setup| make_bucket(setup, is_batched).await).await?;
     let mut connection = Connection::open(servers.address(leader)?, None).await?;
     connection.subscribe(&format!("{ANSWERS}.>")).await?;
     let mut filling = ClosedLoop::new(connection, FILL_WINDOW, value_bytes, Keys::Each(0));
@@ -82,8 +60,7 @@ pub(crate) async fn run(
 }
 
 /// Makes the bucket as `nats kv add` does, and gives the number of its leader's node.
-async fn make_bucket(mut connection: Connection, is_batched: bool) -> anyhow::Result<usize> {
-    connection.subscribe(INBOX).await?;
+async fn make_bucket(connection: &mut Connection, is_batched: bool) -> anyhow::Result<usize> {
     let mut bucket = json!({
         "name": "KV_bench",
         "subjects": ["$KV.bench.>"],
@@ -105,43 +82,7 @@ async fn make_bucket(mut connection: Connection, is_batched: bool) -> anyhow::Re
     if is_batched {
         bucket["allow_batched"] = true.into();
     }
-    // A cluster without a leader refuses, or does not answer at all.
-    loop {
-        let asked = connection.ask("$JS.API.STREAM.CREATE.KV_bench", &bucket, INBOX);
-        match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
-            Ok(Ok(answer)) if answer.get("error").is_none() => break,
-            Ok(Ok(answer))
-                if answer.pointer("/error/code") == Some(&400.into()) && !is_early(&answer) =>
-            {
-                bail!("the bucket is refused (fast batch publishing needs NATS 2.14): {answer}")
-            }
-            Ok(Ok(_)) | Err(_) => {}
-            Ok(Err(error)) if error.to_string().ends_with("does not answer") => {}
-            Ok(Err(error)) => return Err(error),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    loop {
-        let info = connection.ask("$JS.API.STREAM.INFO.KV_bench", &json!({}), INBOX).await?;
-        if let Some(leader) = settled_leader(&info) {
-            return leader;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Whether a refusal only says that not all servers have joined yet.
-fn is_early(answer: &Value) -> bool {
-    answer.pointer("/error/err_code") == Some(&NO_PEERS.into())
-}
-
-/// The number in the name of the leader's node, once both followers are up to date.
-fn settled_leader(info: &Value) -> Option<anyhow::Result<usize>> {
-    let leader = info.pointer("/cluster/leader")?.as_str()?;
-    let followers = info.pointer("/cluster/replicas")?.as_array()?;
-    let current = followers.iter().filter(|one| one.get("current") == Some(&Value::Bool(true)));
-    let number = leader.strip_prefix('n').and_then(|number| number.parse().ok());
-    (current.count() == 2).then(|| number.with_context(|| format!("who is {leader}?")))
+    stream::create(connection, "STREAM", "KV_bench", &bucket).await
 }
 
 /// How the next key is chosen.
@@ -210,7 +151,7 @@ impl ClosedLoop {
                 Some(batch) => batch.acknowledged_by(payload)?.try_for_each(&mut acknowledge),
                 None => {
                     ensure!(is_acknowledgement(payload), "{}", String::from_utf8_lossy(payload));
-                    acknowledge(place_of(subject)?)
+                    acknowledge(number_of(subject)?)
                 }
             })?;
             if end.is_some_and(|end| now >= end) {
@@ -248,7 +189,8 @@ impl ClosedLoop {
     }
 }
 
-fn place_of(subject: &[u8]) -> anyhow::Result<usize> {
+/// The number at the end of an answer's subject.
+pub(super) fn number_of(subject: &[u8]) -> anyhow::Result<usize> {
     let number = subject.rsplit(|byte| *byte == b'.').next().unwrap_or(subject);
     match std::str::from_utf8(number).ok().and_then(|number| number.parse().ok()) {
         Some(place) => Ok(place),
@@ -257,7 +199,7 @@ fn place_of(subject: &[u8]) -> anyhow::Result<usize> {
 }
 
 /// A stored update is answered with its sequence number in the stream.
-fn is_acknowledgement(payload: &[u8]) -> bool {
+pub(super) fn is_acknowledgement(payload: &[u8]) -> bool {
     payload.starts_with(b"{\"stream\":") && payload.windows(6).any(|part| part == b"\"seq\":")
 }
 

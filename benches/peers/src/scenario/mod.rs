@@ -1,10 +1,16 @@
 //! The scenarios: those in which NATS gives the same guarantee as Quorate.
 
+pub(crate) mod queue;
+
+use self::queue::QueueLoad;
+
 /// One row of the comparison.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     pub(crate) load: Load,
+    /// The phase of the load's run that the row shows, counted from 0.
+    pub(crate) phase: usize,
 }
 
 /// The load of a scenario.
@@ -18,6 +24,8 @@ pub(crate) enum Load {
     /// Requests over TLS in a cluster of three, to a client of the same node or of another one, which answers with the
     /// same value. With `is_polling`, Quorate's nodes and clients poll before they sleep.
     Requests { is_remote: bool, window: u32, is_polling: bool },
+    /// Jobs of a work queue.
+    Queue(QueueLoad),
 }
 
 /// Keys that updates are spread over.
@@ -27,7 +35,7 @@ pub(crate) const REQUEST_BYTES: u32 = 128;
 
 /// The names do not change: the filters of the command line refer to them. Rows that share a run are neighbours, so that
 /// the runs of a ratio are close in time.
-pub(crate) const SCENARIOS: [Scenario; 11] = [
+pub(crate) const SCENARIOS: [Scenario; 18] = [
     publish("durable R3, 128 B, window 1", 1, 128, false),
     publish("durable R3, 128 B, window 64", 64, 128, false),
     publish("durable R3, 128 B, window 1024", 1_024, 128, false),
@@ -39,6 +47,13 @@ pub(crate) const SCENARIOS: [Scenario; 11] = [
     requests("requests over TLS, 128 B, same node, polling", false, 1, true),
     requests("requests over TLS, 128 B, other node", true, 1, false),
     requests("requests over TLS, 128 B, 64 in flight", false, 64, false),
+    queue("queue, publish", QueueLoad::Phases { is_ordered: false }, 0),
+    queue("queue, take and acknowledge", QueueLoad::Phases { is_ordered: false }, 1),
+    queue("queue, take in order, 100 paths", QueueLoad::Phases { is_ordered: true }, 1),
+    queue("queue, 10,000 waiting", QueueLoad::Backlog { waiting: 10_000 }, 0),
+    queue("queue, 100,000 waiting", QueueLoad::Backlog { waiting: 100_000 }, 0),
+    queue("queue, 100 idle workers", QueueLoad::Idle { workers: 100 }, 0),
+    queue("queue, 1,000 idle workers", QueueLoad::Idle { workers: 1_000 }, 0),
 ];
 
 /// The scenarios whose names contain one of the filters; all if there is no filter. A filter that ends in `$` matches
@@ -65,13 +80,17 @@ pub(crate) fn chosen(filters: &[String]) -> anyhow::Result<Vec<Scenario>> {
 }
 
 const fn publish(name: &'static str, window: u32, value_bytes: u32, is_batched: bool) -> Scenario {
-    Scenario { name, load: Load::Publish { window, value_bytes, is_batched } }
+    Scenario { name, phase: 0, load: Load::Publish { window, value_bytes, is_batched } }
 }
 
 const fn fanout(name: &'static str, subscribers: u32, rate: Option<u32>) -> Scenario {
-    Scenario { name, load: Load::Fanout { subscribers, rate } }
+    Scenario { name, phase: 0, load: Load::Fanout { subscribers, rate } }
 }
 
 const fn requests(name: &'static str, is_remote: bool, window: u32, is_polling: bool) -> Scenario {
-    Scenario { name, load: Load::Requests { is_remote, window, is_polling } }
+    Scenario { name, phase: 0, load: Load::Requests { is_remote, window, is_polling } }
+}
+
+const fn queue(name: &'static str, load: QueueLoad, phase: usize) -> Scenario {
+    Scenario { name, phase, load: Load::Queue(load) }
 }
