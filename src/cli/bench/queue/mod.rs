@@ -36,7 +36,7 @@ const QUEUE_JOBS_MAX: u32 = 10_000_000;
 const QUEUE_BYTES_MAX: u64 = 16 << 30;
 /// The warm-up has this fraction of the measured jobs.
 const WARM_UP_DIVISOR: u64 = 10;
-/// A run fails if no job is published or done for this long, because a job is then lost.
+/// A run fails if it has open jobs and makes no progress for this long, because a job is then lost.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const COLUMNS: &[Column] = &[
     ("phase", |row| {
@@ -279,7 +279,8 @@ impl Run<'_> {
         loop {
             let before = progress();
             tokio::time::sleep(STALL_TIMEOUT).await;
-            ensure!(progress() > before, "the run has stalled with {} jobs not done", self.open());
+            let open = self.open();
+            ensure!(open == 0 || progress() > before, "the run has stalled with {open} open jobs");
         }
     }
 
