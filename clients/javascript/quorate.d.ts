@@ -272,7 +272,43 @@ export interface PublishStep extends StepConditions {
   headers?: Record<string, string>;
 }
 
-export type Step = CheckStep | SetStep | PublishStep | RemoveStep;
+/** Finishes the job with this receipt. The transaction fails with `StaleReceipt` if the job is finished or has another worker. */
+export interface DoneStep {
+  done: string;
+}
+
+export type Step = CheckStep | SetStep | PublishStep | RemoveStep | DoneStep;
+
+/** A job of a work queue. Times are in milliseconds. Each method returns false if the receipt is no longer valid. */
+export interface Job {
+  /** The same in all attempts, and unique across queues and clusters. */
+  id: string;
+  receipt: string;
+  path: string;
+  type: TopicType;
+  value: any;
+  /** Whether the job reports the removal of the topic. */
+  removed: boolean;
+  headers: Record<string, string>;
+  /** The publisher. It is empty for an anonymous client and for the cluster. */
+  principal: string;
+  position: Position;
+  time: Date;
+  /** Counted from 1. */
+  attempt: number;
+  /** The length of the lease. */
+  lease: number;
+  /** The reason why an earlier attempt has failed. */
+  error?: string;
+  done(): Promise<boolean>;
+  /** Reports a failed attempt. `delay` replaces the backoff. */
+  retry(error?: unknown, delay?: number): Promise<boolean>;
+  /** Moves the job to the dead list. */
+  reject(error?: unknown): Promise<boolean>;
+  extend(duration?: number): Promise<boolean>;
+  /** Returns the job without using an attempt. */
+  release(delay?: number): Promise<boolean>;
+}
 
 export interface RequestOptions {
   /** The type of the value, with the same default as in `set`. */
@@ -500,6 +536,15 @@ export class Session extends EventTarget {
    * of every topic that is set. If a step fails, the error has its number in `step`.
    */
   transact(steps: Step[], options?: WriteOptions): Promise<{ version: Position }>;
+
+  /** Leases up to `max` jobs (default: 1), and waits up to `wait` milliseconds for the first. The caller settles or extends them. */
+  takeJobs(queue: string, options?: { max?: number; wait?: number }): Promise<Job[]>;
+
+  /**
+   * Calls `handler` for each job, and extends the lease meanwhile. A job is done when the handler returns, and is retried when
+   * it throws. After `signal`, the call finishes the running jobs and returns.
+   */
+  work(queue: string, handler: (job: Job) => unknown, options?: { concurrency?: number; signal?: AbortSignal }): Promise<void>;
 
   /** Adds a topic without a value, by default of type `json`; false if it exists. */
   add(path: string, options?: CallOptions & { type?: TopicType; properties?: Properties }): Promise<boolean>;

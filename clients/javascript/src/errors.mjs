@@ -16,6 +16,7 @@ const NAMES = {
   402: 'BadCredentials', 403: 'AnonymousRefused', 408: 'TokenExpired', 409: 'CredentialsRevoked', 506: 'Deadline',
   601: 'HandlerExists', 602: 'NoHandler', 603: 'RequestLost', 604: 'RequestTimeout', 605: 'RequestRejected',
   606: 'NoRequestStream', 607: 'HandlerBusy', 608: 'IncompatibleType', 609: 'NotConnected',
+  732: 'NoSuchQueue', 733: 'QueueFull', 736: 'StaleReceipt', 737: 'InvalidReceipt', 738: 'InvalidDelay',
 };
 
 /** `code` is a number of `docs/reference/errors.md`, or 0 if no node has sent it. */

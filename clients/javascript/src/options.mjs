@@ -27,6 +27,8 @@ const OPTIONS = {
   handleRequests: ['type', 'replyType', 'properties'],
   handleSessionRequests: ['type', 'replyType'],
   handleMissingTopics: ['properties'],
+  takeJobs: ['max', 'wait'],
+  work: ['concurrency', 'signal'],
   lock: ['scope', 'signal'],
   tryLock: ['scope'],
   watchSessions: ['signal'],

@@ -9,6 +9,7 @@ import { vetted } from './options.mjs';
 import { Authenticator } from './services/authentication.mjs';
 import { SessionControl, infoOf, listSessions, watchSessions } from './services/control.mjs';
 import { Locks } from './services/locks.mjs';
+import { takeJobs, workQueue } from './services/queues.mjs';
 import { sendRequest, sendRequests } from './services/requests.mjs';
 import { fetchTopics, readHistory } from './topics/queries.mjs';
 import { readSeries } from './topics/series.mjs';
@@ -183,6 +184,16 @@ export class Session extends EventTarget {
   /** @type {Api.Session['handleAuthentication']} */
   handleAuthentication(name, decide, failed) {
     return new Authenticator(this.#channel, this.#locks, name, decide, failed).start();
+  }
+
+  /** @type {Api.Session['takeJobs']} */
+  takeJobs(queue, options) {
+    return takeJobs(this.#channel, queue, vetted('takeJobs', options));
+  }
+
+  /** @type {Api.Session['work']} */
+  work(queue, handler, options) {
+    return workQueue(this.#channel, queue, handler, vetted('work', options));
   }
 
   /** @type {Api.Session['lock']} */

@@ -3,7 +3,8 @@
 from ._api.authentication import LoginRequest
 from ._api.conditions import Condition
 from ._api.locks import Lock, LockScope
-from ._api.transactions import Check, Publish, Remove, Set, Step
+from ._api.queues import Job
+from ._api.transactions import Check, Done, Publish, Remove, Set, Step
 from ._client import Client, connect
 from ._protocol.calls import Request
 from ._protocol.credentials import Token
@@ -30,8 +31,10 @@ __all__ = [
     "Check",
     "Client",
     "Condition",
+    "Done",
     "Event",
     "History",
+    "Job",
     "Lock",
     "LockScope",
     "LoginRequest",

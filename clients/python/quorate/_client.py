@@ -6,6 +6,7 @@ from os import PathLike
 
 from ._api.authentication import Authentication
 from ._api.base import open_session
+from ._api.queues import Queues
 from ._api.requests import Requests
 from ._api.series import Series
 from ._api.sessions import Sessions
@@ -19,7 +20,7 @@ from ._resources import Opening, Resource
 FEATURES = 8 + 32 + 64 + 512  # Calls, later values, idle heartbeats, and pieces.
 
 
-class Client(Writing, Transactions, Series, Requests, Authentication, Sessions, Resource):
+class Client(Writing, Transactions, Series, Queues, Requests, Authentication, Sessions, Resource):
     """Made by `connect`, for any number of tasks of one event loop. Changes are applied once and in order."""
 
     async def close(self) -> None:

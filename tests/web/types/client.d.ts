@@ -23,6 +23,7 @@ declare global {
     type SessionChange = Declared.SessionChange;
     type SessionInfo = Declared.SessionInfo;
     type Sessions = Declared.Sessions;
+    type Job = Declared.Job;
     type Step = Declared.Step;
     type TokenSource = Declared.TokenSource;
     type Verdict = Declared.Verdict;
@@ -145,6 +146,12 @@ declare global {
       removed?: { count: number; next?: string };
       lock?: { sequence?: Position };
       sessions?: { count: number };
+      jobs?: { count: number; stale: number };
+    }
+
+    interface Job extends Omit<Api.Job, 'time' | 'lease' | 'done' | 'retry' | 'reject' | 'extend' | 'release'> {
+      timestamp_ms: number;
+      lease_ms: number;
     }
 
     /** The answer to a command. */
@@ -248,7 +255,7 @@ declare global {
 
     type Handler = (event: Api.TopicEvent & { value?: unknown }) => void;
     type Selects = (path: string) => boolean;
-    type Step = Partial<Declared.CheckStep & Declared.SetStep & Declared.PublishStep & Declared.RemoveStep>;
+    type Step = Partial<Declared.CheckStep & Declared.SetStep & Declared.PublishStep & Declared.RemoveStep & Declared.DoneStep>;
     type Emit = (event: Api.Event, topic?: Topic) => void;
     type Failure = Api.Error & Wire.Rejection & { isFinal?: boolean };
     type Options = Api.Options & { WebSocket: SocketClass };

@@ -20,6 +20,10 @@ function stepOf(step, at) {
   const { [kind]: path, value, type = typeOf(value ?? step.ifValue), create = true, properties } = step;
   /** @param {string} text */
   const invalid = (text) => Object.assign(new QuorateError(325, `step ${at + 1}: ${text}`), { step: at + 1, path });
+  if ('done' in step) {
+    if (typeof step.done !== 'string' || Object.keys(step).length > 1) throw invalid('done needs the receipt of a job, and no other field');
+    return { path: step.done, action: 'done' };
+  }
   if (typeof path !== 'string') throw invalid('a path is needed in check, set, publish or remove');
   // A misspelt condition must not be ignored.
   const fields = [kind, 'type', ...CONDITIONS, ...STEP_FIELDS[kind]];

@@ -18,7 +18,7 @@ INVALID_TRANSACTION, PERMISSION_DENIED = 325, 401
 
 @dataclass(frozen=True)
 class Step:
-    """The base of `Check`, `Set`, `Publish` and `Remove`. Its conditions apply to the state before the transaction.
+    """The base of all steps. Its conditions apply to the state before the transaction.
 
     `if_version=None` requires a topic without a value. `type` is the type of the value and of `if_value`.
     It defaults to the type of the existing topic.
@@ -101,6 +101,13 @@ class Remove(Step):
 
     def _action(self) -> str:
         return "remove"
+
+
+class Done(Step):
+    """`Done(job.receipt)` finishes a job. The transaction fails with 736 if the receipt is no longer valid."""
+
+    def _action(self) -> str:
+        return "done"
 
 
 class Transactions(Base):

@@ -54,6 +54,7 @@ class Session:
         # The end of the session sets both, so that nothing waits for ever.
         self._is_connected, self._has_initial = asyncio.Event(), asyncio.Event()
         self._end: Json = {}
+        self.is_closed = False  # The session has ended without an error.
         self._close_reason: QuorateError | None = None
         self._deliveries = Deliveries(selects=buffer_bytes is not None)
         self._reads: dict[int, asyncio.Future[Json]] = {}
@@ -407,6 +408,7 @@ class Session:
             return
         error = self._close_reason or error
         reason = error or QuorateError("the client is closed: connect again")
+        self.is_closed |= not (self._end or error)
         self._end = self._end or {"refused": {"code": reason.code, "text": str(reason)}}
         self._detach()
         self.outbox.fail(self._end["refused"])

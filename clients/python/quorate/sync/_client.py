@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import threading
 from collections.abc import Awaitable, Callable
 from typing import Concatenate, TypeVar
 
@@ -9,6 +10,7 @@ from .. import _client, _resources
 from .._api import locks
 from .._api.locks import LockScope
 from .._api.reading import BUFFER_BYTES
+from ._queues import Job, work
 from ._runner import Runner, runner
 from ._wrappers import Item, Lock, LoginRequest, Parameters, Request, Resource, Stream, Subscription, blocking
 
@@ -79,6 +81,17 @@ class Client(Resource[Async]):
             lambda: self._inner.subscribe(*selectors, buffer_bytes=buffer_bytes, timeout=timeout), self._inner
         )
         return Subscription(self._runner, inner, lambda _, event: event)
+
+    def take_jobs(self, queue: str, *, max: int = 1, wait: float = 0) -> list[Job]:
+        """Leases up to `max` jobs, and waits up to `wait` seconds for the first. The caller settles or extends them."""
+        jobs = self._runner.run(lambda: self._inner.take_jobs(queue, max=max, wait=wait))
+        return [Job(self._runner, job) for job in jobs]
+
+    def work(
+        self, queue: str, handler: Callable[[Job], object], *, concurrency: int = 1, stop: threading.Event | None = None
+    ) -> None:
+        """Like `quorate.Client.work`. Each call of the handler runs on a separate thread."""
+        self._runner.run(lambda: work(self._runner, self._inner, queue, handler, concurrency, stop))
 
     def lock(self, name: str, *, scope: LockScope = "session", timeout: float | None = None) -> Lock:
         """Waits until this thread holds the lock. Raises `TimeoutError` after `timeout` seconds."""
