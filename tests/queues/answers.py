@@ -1,0 +1,124 @@
+"""How a webhook treats the answers, the secrets and the certificate of its receiver."""
+
+import asyncio
+import itertools
+import ssl
+
+import quorate
+from crowds.nodes import Cluster
+
+from queues.operating import Checks, connect, until
+from queues.receiver import Receiver, new_secret
+
+
+async def gone_pauses(cluster: Cluster, client: quorate.Client) -> None:
+    with Receiver(cluster, 0) as receiver:
+        receiver.answer = lambda _: (410, {})
+        queue = await receiver.attach("gone", "--attempts 1")
+        await client.publish("gone/a", "first")
+        await queue.expect(paused=True, waiting=1)
+        await client.publish("gone/a", "second")
+        await queue.expect(paused=True, waiting=2, dead=0)
+        assert len(receiver.requests) == 1, receiver.requests
+        receiver.answer = lambda _: (200, {})
+        await queue.command("resume")
+        await queue.expect_all_done(2)
+        assert sorted(request.job["value"] for request in receiver.requests[1:]) == ["first", "second"]
+
+
+async def busy_uses_no_attempt(cluster: Cluster, client: quorate.Client) -> None:
+    # The first wait is longer than the pause that a node chooses by itself.
+    answers = iter([(429, {"Retry-After": "2"}), (503, {}), (200, {})])
+    with Receiver(cluster, 1) as receiver:
+        receiver.answer = lambda _: next(answers)
+        queue = await receiver.attach("busy", "--attempts 1")
+        await client.publish("busy/a", "value")
+        await receiver.await_requests(3)
+        await queue.expect_all_done(1)
+        first, second, _ = receiver.requests
+        assert second.arrival - first.arrival >= 2, "Retry-After was ignored"
+        assert [request.job["attempt"] for request in receiver.requests] == [1, 1, 1]
+
+
+async def failures_end_in_the_dead_list(cluster: Cluster, client: quorate.Client) -> None:
+    with Receiver(cluster, 2) as receiver:
+        receiver.answer = lambda request: (500 if request.job["value"] == "bad" else 200, {})
+        queue = await receiver.attach("failing", "--attempts 2 --ordered")
+        for value in ("bad", "good"):
+            await client.publish("failing/a", value)
+        await receiver.await_requests(3)
+        await queue.expect(dead=1, done=1)
+        attempts = [(request.job["value"], request.job["attempt"]) for request in receiver.requests]
+        assert attempts == [("bad", 1), ("bad", 2), ("good", 1)], attempts
+        (dead,) = await queue.dead()
+        assert dead["value"] == "bad" and "500" in dead["error"], dead
+        receiver.answer = lambda _: (200, {})
+        await queue.command("retry", "--all")
+        await queue.expect_all_done(2)
+        ids = [request.headers["webhook-id"] for request in receiver.requests if request.job["value"] == "bad"]
+        assert ids == [dead["id"]] * 3, ids
+
+
+async def no_redirect_is_followed(cluster: Cluster, client: quorate.Client) -> None:
+    statuses = ["301", "302", "303", "307", "308"]
+    with Receiver(cluster, 3) as receiver, Receiver(cluster, 4) as elsewhere:
+        receiver.answer = lambda request: (int(request.job["value"]), {"Location": elsewhere.url})
+        queue = await receiver.attach("moved", "--attempts 1")
+        for status in statuses:
+            await client.publish("moved/a", status)
+        await receiver.await_requests(len(statuses))
+        await queue.expect(dead=len(statuses), done=0)
+        assert [job["value"] for job in await queue.dead() if job["value"] in job["error"]] == statuses
+        assert not elsewhere.connections
+
+
+async def secrets_rotate(cluster: Cluster, client: quorate.Client) -> None:
+    with Receiver(cluster, 5) as receiver:
+        old, new = new_secret(), receiver.secret
+        await receiver.attach("rotated", secrets=[old, new])
+        for count in itertools.count(1):
+            await client.publish("rotated/a", "value")
+            await receiver.await_requests(count)
+            if not receiver.requests[-1].is_signed_with(old):
+                break
+            assert count < 600, "the node still signs with the removed secret"
+            receiver.write_files("rotated", secrets=[new])
+        first = receiver.requests[0]
+        assert first.is_signed_with(old) and first.is_signed_with(new) and not first.is_signed_with(new_secret())
+    assert not any(secret.removeprefix("whsec_") in cluster.log() for secret in (old, new))
+
+
+async def https_needs_the_right_ca(cluster: Cluster, client: quorate.Client) -> None:
+    for arguments in (
+        "-keyout ca.key -out ca.pem -subj /CN=company",
+        "-keyout hook.key -out hook.pem -subj /CN=hook -CA ca.pem -CAkey ca.key"
+        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
+    ):
+        cluster.run("openssl", *f"req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256 {arguments}".split())
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(cluster.directory / "hook.pem", cluster.directory / "hook.key")
+    with Receiver(cluster, 6, tls) as receiver:
+        queue = await receiver.attach("private", "--attempts 1", ca=str(cluster.directory / "pki/ca.pem"))
+        await client.publish("private/a", "value")
+        await until("the node has refused the certificate", lambda: receiver.failed_handshakes)
+        assert not receiver.requests
+        receiver.write_files("private", ca="../../ca.pem")
+        await receiver.await_requests(1)
+        await queue.expect_all_done(1)
+
+
+async def answers_decide(cluster: Cluster, is_full: bool) -> None:
+    """The cases mostly wait for the node's timers, so they run at the same time."""
+    async with connect(cluster) as client, asyncio.TaskGroup() as tasks:
+        for case in (
+            gone_pauses,
+            busy_uses_no_attempt,
+            failures_end_in_the_dead_list,
+            no_redirect_is_followed,
+            secrets_rotate,
+            https_needs_the_right_ca,
+        ):
+            tasks.create_task(case(cluster, client))
+
+
+CHECKS: Checks = {"answers": (answers_decide, {})}
