@@ -8,6 +8,7 @@
 //! `QUORATE_FIRST` is the first seed of many. Seeds that found a fault are kept in `regressions.txt`.
 
 mod fleet;
+mod queues;
 pub(crate) mod scarcity;
 pub(crate) mod transfers;
 
