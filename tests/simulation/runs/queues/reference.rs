@@ -36,7 +36,7 @@ struct Job<'a> {
     state: JobState,
     turn: u64,
     attempts: u32,
-    /// The end of a delay in wall time, or of a lease or a backoff in log time.
+    /// The end of a delay in wall time, or of a lease or a backoff in log time. For a dead job, the log time of its death.
     until_ms: u64,
     /// The lease whose receipt is valid.
     lease: Option<Index>,
@@ -238,7 +238,7 @@ impl Reference<'_> {
                 return Ok(true);
             }
             JobResult::Retry => job.fail(self.terms, report.delay_ms, after.log_time_ms()),
-            JobResult::Reject => job.state = JobState::Dead,
+            JobResult::Reject => job.die(after.log_time_ms()),
             JobResult::Release => {
                 job.state = JobState::Waiting;
                 job.attempts -= 1;
@@ -278,8 +278,10 @@ impl Reference<'_> {
     }
 
     fn retry_dead(&mut self, queue: &str) {
-        let jobs = self.jobs.values_mut();
-        for job in jobs.filter(|it| it.order.queue == queue && it.state == JobState::Dead) {
+        let mut jobs: Vec<_> = self.jobs.values_mut().collect();
+        jobs.retain(|it| it.order.queue == queue && it.state == JobState::Dead);
+        jobs.sort_by_key(|job| job.until_ms);
+        for job in jobs {
             count(self.exercised, REVIVED, true);
             job.line_up(&mut self.turns);
         }
@@ -314,12 +316,16 @@ impl Reference<'_> {
 
 impl Job<'_> {
     fn fail(&mut self, terms: Terms, delay_ms: Option<u64>, now_ms: u64) {
+        if self.attempts >= terms.attempts {
+            return self.die(now_ms);
+        }
         self.until_ms = now_ms + delay_ms.unwrap_or(FIRST_BACKOFF_MS << (self.attempts - 1));
-        self.state = match delay_ms {
-            _ if self.attempts >= terms.attempts => JobState::Dead,
-            Some(0) => JobState::Waiting,
-            _ => JobState::Backoff,
-        };
+        self.state = if delay_ms == Some(0) { JobState::Waiting } else { JobState::Backoff };
+    }
+
+    fn die(&mut self, now_ms: u64) {
+        self.state = JobState::Dead;
+        self.until_ms = now_ms;
     }
 
     fn line_up(&mut self, turns: &mut u64) {
