@@ -1,0 +1,243 @@
+"""Runs docs/guides/postgresql.md while the relay, the worker and the nodes are killed.
+
+It needs Debian's postgresql-15 and postgresql-15-wal2json, openssl, and the Python packages psycopg and websockets.
+It uses 31 ports from PORT on.
+"""
+
+import argparse
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path[:0] = [str(ROOT / folder) for folder in ("tests", "tests/identity", "tests/identity/edge")]
+
+import psycopg  # type: ignore[import-not-found]  # noqa: E402
+from crowds.nodes import Cluster, started  # noqa: E402
+from psycopg.types.json import Jsonb  # type: ignore[import-not-found]  # noqa: E402
+
+from postgresql.server import PROGRAMS, started_postgres  # noqa: E402
+
+NODES = 3
+ROUNDS = 10
+COMMITS_PER_ROUND = 100
+JOBS_MAX = 1000
+SETUP, RELAY, WORKER, INSERT = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/guides/postgresql.md").read_text(), re.S)
+
+Row = tuple[str, Any]
+
+
+class Example:
+    """The commands of the guide, and the rows that must arrive."""
+
+    def __init__(self, cluster: Cluster, address: str, resources: ExitStack) -> None:
+        self.cluster = cluster
+        self.database = resources.enter_context(psycopg.connect(address, autocommit=True))
+        self.other = resources.enter_context(psycopg.connect(address))
+        self.expected: list[Row] = []
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        resources.callback(lambda: self.kill(*self.running))
+        (cluster.directory / "quorate").symlink_to(cluster.program)
+        self.variables = os.environ | {
+            "DATABASE": address,
+            "NODES": " ".join(f"http://127.0.0.1:{cluster.port('web_listen', node)}" for node in range(NODES)),
+            "HOME": str(cluster.directory),
+            "PATH": f"{cluster.directory}:{PROGRAMS}:{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "PYTHONPATH": os.pathsep.join([str(ROOT / "clients/python"), *sys.path]),
+            "PYTHONDONTWRITEBYTECODE": "1",
+            "QUORATE_PROFILE": str(cluster.directory / "client.toml"),
+        }
+
+    def start(self, name: str, commands: str) -> None:
+        with (self.cluster.directory / f"{name}.log").open("a") as log:
+            # Bash replaces itself with a single command, so a signal reaches the example.
+            self.running[name] = subprocess.Popen(
+                ["bash", "-e", "-o", "pipefail", "-c", commands.strip()],
+                cwd=ROOT / "examples/postgresql",
+                env=self.variables,
+                stdout=log,
+                stderr=log,
+            )
+
+    def run(self, commands: str) -> None:
+        self.start("shell", commands)
+        assert self.running.pop("shell").wait(60) == 0, self.log("shell")
+
+    def kill(self, *names: str) -> None:
+        processes = {name: self.running.pop(name) for name in names}
+        for process in processes.values():
+            process.kill()
+        for name, process in processes.items():
+            assert process.wait() == -signal.SIGKILL, f"the {name} has ended by itself\n{self.log(name)}"
+
+    def log(self, name: str) -> str:
+        return (self.cluster.directory / f"{name}.log").read_text()
+
+    def until(self, condition: Callable[[], object]) -> None:
+        def holds() -> bool:
+            for name, process in self.running.items():
+                assert process.poll() is None, f"the {name} has ended\n{self.log(name)}"
+            return bool(condition())
+
+        self.cluster.until(holds)
+
+    def ask(self, query: str, *parameters: object) -> Any:
+        [(answer,)] = self.database.execute(query, parameters or None)
+        return answer
+
+    def stored(self) -> int:
+        return int(self.ask("SELECT count(*) FROM inbox"))
+
+    def queue(self) -> Any:
+        return json.loads(self.cluster.quorate("queues", "list", "--json"))
+
+    def commit(self, paths: list[str], padding: str = "") -> None:
+        rows = [(f"orders/{path}", [len(self.expected) + at, padding]) for at, path in enumerate(paths)]
+        with self.database.transaction():
+            insert(self.database, rows)
+        self.expected += rows
+
+    def check(self, dead: int = 0) -> None:
+        """Waits until the slot and the queue are empty, and compares the table with the commits."""
+        # The time limit applies to each sign of progress, because the total depends on the machine's load.
+        while (stored := self.stored()) < len(self.expected):
+            self.until(lambda: self.stored() > stored)
+        end = self.ask("SELECT pg_current_wal_flush_lsn()")
+        self.until(lambda: self.ask("SELECT bool_or(confirmed_flush_lsn >= %s) FROM pg_replication_slots", end))
+        self.until(lambda: not any(map(self.queue().get, ("waiting", "leased", "retrying"))))
+        ordered = "SELECT path, value FROM inbox ORDER BY string_to_array(position, '.')::bigint[]"
+        found = self.database.execute(ordered).fetchall()
+        for number, (row, expected) in enumerate(zip(found, self.expected)):
+            assert row == expected, f"row {number} is {row!s:.100} instead of {expected!s:.100}"
+        assert len(found) == len(self.expected), f"{len(found)} rows instead of {len(self.expected)}"
+        queue = self.queue()
+        assert (queue["accepted"], queue["done"], queue["dead"]) == (len(found) + dead, len(found), dead), queue
+
+
+def insert(database: psycopg.Connection[Any], rows: list[Row]) -> None:
+    with database.cursor() as cursor:
+        cursor.executemany("INSERT INTO outbox (path, value) VALUES (%s, %s)", [(path, Jsonb(it)) for path, it in rows])
+
+
+def the_guide_works(example: Example) -> None:
+    example.run(SETUP)
+    example.database.execute("SELECT pg_copy_logical_replication_slot('quorate', 'beginning')")
+    example.start("relay", RELAY)
+    example.start("worker", WORKER)
+    example.run(INSERT)
+    example.expected.append(("orders/17", {"total": 40}))
+    example.check()
+    options = f"--select ?orders// --workers DATABASE --ordered --lease 2s --max-jobs {JOBS_MAX}"
+    example.cluster.quorate("queues", "put", "orders", *options.split())
+
+
+def commits_arrive_once_and_in_order_through_kills(example: Example) -> None:
+    for turn in range(ROUNDS):
+        stored = example.stored()
+        # This transaction begins first and commits last, so the order of the IDs is not the order of the commits.
+        late = [("orders/late", turn)]
+        insert(example.other, late)
+        for number in range(COMMITS_PER_ROUND - 1):
+            example.commit([f"p{(number + at % 2) % 40}" for at in range(1 + number % 3)])
+            if number % 10 == 0:
+                with example.database.transaction(force_rollback=True):
+                    insert(example.database, [("orders/undone", number)])
+        example.other.commit()
+        example.expected += late
+        example.until(lambda: example.stored() > stored)
+        if turn % 2:
+            node = example.cluster.leadership()[0] if turn % 4 == 1 else turn % NODES
+            example.cluster.kill(node)
+            example.cluster.start(node)
+            example.until(lambda: all(map(example.cluster.is_ready, range(NODES))))
+        else:
+            example.kill("relay", "worker")
+            example.start("relay", RELAY)
+            example.start("worker", WORKER)
+    example.check()
+
+
+def a_large_commit_waits_for_room_and_is_resumed_by_a_standby(example: Example) -> None:
+    example.kill("worker")
+    refusals = example.log("relay").count("(733)")
+    example.commit([f"large/{number}" for number in range(2 * JOBS_MAX)])
+    example.commit([f"wide/{number}" for number in range(30)], "x" * 90_000)
+    example.until(lambda: example.log("relay").count("(733)") > refusals)
+    assert 0 < example.queue()["waiting"] <= JOBS_MAX
+    example.start("standby", RELAY)
+    example.until(lambda: example.ask("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'"))
+    example.kill("relay")
+    example.start("worker", WORKER)
+    example.check()
+
+
+def a_job_that_two_workers_insert_is_stored_once(example: Example) -> None:
+    example.other.execute("LOCK TABLE inbox")
+    example.start("rival", WORKER)
+    example.commit(["twice"])
+    example.until(lambda: example.ask("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'relation'") == 2)
+    example.other.commit()
+    example.check()
+    example.kill("rival")
+
+
+def a_slot_that_goes_back_repeats_nothing(example: Example) -> None:
+    example.kill("standby")
+    example.until(lambda: example.ask("SELECT pg_try_advisory_lock(hashtext('cursors/outbox'))"))
+    example.database.execute("SELECT pg_drop_replication_slot('quorate')")
+    example.database.execute("SELECT pg_copy_logical_replication_slot('beginning', 'quorate')")
+    example.database.execute("SELECT pg_advisory_unlock_all()")
+    example.database.execute("DELETE FROM outbox")
+    example.start("relay", RELAY)
+    example.commit(["last"])
+    example.check()
+
+
+def a_value_that_jsonb_refuses_becomes_a_dead_job(example: Example) -> None:
+    for value, content_type in ((rb'"\u0000"', "application/json"), (b"\xff", "application/octet-stream")):
+        status, answer = example.cluster.request("backend", "POST", "/v1/topics/orders/odd", value, 0, content_type)
+        assert status < 300, answer
+    example.commit(["odd"])
+    example.check(dead=2)
+
+
+STEPS = [
+    the_guide_works,
+    commits_arrive_once_and_in_order_through_kills,
+    a_large_commit_waits_for_room_and_is_resumed_by_a_standby,
+    a_job_that_two_workers_insert_is_stored_once,
+    a_slot_that_goes_back_repeats_nothing,
+    a_value_that_jsonb_refuses_becomes_a_dead_job,
+]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program")
+    parser.add_argument("port", nargs="?", type=int, default=27400)
+    arguments = parser.parse_args()
+    # The servers must also end when the time limit of a stage strikes.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    # With the default timers, a busy machine has elections that the test has not caused.
+    timers = {"cluster_election_min": "1s", "cluster_election_max": "2s"}
+    with ExitStack() as resources:
+        address = resources.enter_context(started_postgres(arguments.port + 10 * NODES))
+        cluster = resources.enter_context(started(arguments.program, arguments.port, NODES, timers))
+        example = Example(cluster, address, resources)
+        for step in STEPS:
+            began = time.monotonic()
+            step(example)
+            print(f"ok {time.monotonic() - began:5.1f} s  {step.__name__.replace('_', ' ')}", flush=True)
+        print(f"{len(example.expected)} rows arrived once and in order")
+
+
+if __name__ == "__main__":
+    main()
