@@ -172,6 +172,11 @@ public final class Client implements AutoCloseable {
         return new Requests(channel);
     }
 
+    /** Returns the calls that take the jobs of a work queue. */
+    public WorkQueue queue(String name) {
+        return new WorkQueue(channel, name);
+    }
+
     /** Returns the calls that list, watch and control the sessions of the cluster. */
     public Sessions sessions() {
         return new Sessions(group);

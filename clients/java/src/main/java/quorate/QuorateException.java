@@ -20,7 +20,7 @@ public class QuorateException extends RuntimeException {
         QuorateException error =
                 switch (code) {
                     case 201, 206, 221, 222, 224, 225 -> new SessionEnded(text);
-                    case 208, 308, 321, 324, 328, 508, 515 -> new LimitReached(text);
+                    case 208, 308, 321, 324, 328, 508, 515, 733 -> new LimitReached(text);
                     case 301 -> new NoSuchTopic(text);
                     case 302, 305, 318 -> new TopicMismatch(text);
                     case 306 -> new ConditionFailed(text);

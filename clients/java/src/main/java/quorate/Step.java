@@ -32,6 +32,11 @@ public final class Step {
         return new Step(path, new Options(conditions, "condition"), "remove");
     }
 
+    /** Finishes a job. The transaction fails with the code 736 if the receipt is no longer valid. */
+    public static Step done(String receipt) {
+        return new Step(receipt, new Options(new Object[0]), "done");
+    }
+
     /** Changes nothing, but makes the transaction depend on a condition. */
     public static Step check(String path, Condition condition) {
         return new Step(path, new Options(new Object[] {condition}, "condition"), "check");
