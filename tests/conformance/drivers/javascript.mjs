@@ -2,9 +2,10 @@
 
 import { readFile } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { QuorateError, connect } from 'quorate';
 
-/** @import { Condition, Lock, Options, Session, Step, TopicType } from 'quorate' */
+/** @import { Condition, Job, Lock, Options, Session, Step, TopicType } from 'quorate' */
 /** @typedef {Record<string, any>} Json */
 
 const DEADLINE = 506;
@@ -90,6 +91,23 @@ const openStream = async (session, { call, path, selector, stream, last }) => {
   return { close: () => lock.release() };
 };
 
+/** @type {(job: Job, stream: string) => Promise<void>} */
+const handleJob = async (job, stream) => {
+  send({ stream, event: job });
+  if (job.value === 'slow') await sleep(4000);
+  if (job.value === 'fail') throw new Error('as requested');
+  if (job.value === 'reject') await job.reject('as requested');
+};
+
+/** @type {(session: Session, call: Json) => { close(): Promise<void> }} */
+const startWorker = (session, { queue, stream }) => {
+  const stop = new AbortController();
+  session
+    .work(queue, (job) => handleJob(job, stream), { concurrency: 2, signal: stop.signal })
+    .then(() => send({ stream, event: { kind: 'stopped' } }));
+  return { close: async () => stop.abort() };
+};
+
 /** @type {(call: Json) => Promise<unknown>} */
 const perform = async (call) => {
   if (call.call === 'connect') sessions[call.client] = await connect(call.urls, optionsOf(call));
@@ -140,6 +158,11 @@ const perform = async (call) => {
     case 'lock':
       streams[call.stream] = await openStream(session, call);
       return streams[call.stream] !== undefined;
+    case 'take':
+      return (await session.takeJobs(call.queue))[0];
+    case 'work':
+      streams[call.stream] = startWorker(session, call);
+      return true;
     case 'stop':
       return streams[call.stream].close();
     default:

@@ -25,6 +25,17 @@ async def watch(lock: quorate.Lock, call: Json) -> None:
         translate.emit(call, kind="lost")
 
 
+async def handle_job(call: Json, job: quorate.Job) -> None:
+    await asyncio.sleep(translate.begin_job(call, job))
+    if job.value == "reject":
+        await job.reject("as requested")
+
+
+async def work(client: quorate.Client, call: Json, stop: asyncio.Event) -> None:
+    await client.work(call["queue"], lambda job: handle_job(call, job), concurrency=2, stop=stop)
+    translate.emit(call, kind="stopped")
+
+
 async def perform(call: Json) -> Any:
     if call["call"] == "connect":
         clients[call["client"]] = await quorate.connect(*call["urls"], **translate.options(call))
@@ -39,6 +50,11 @@ async def perform(call: Json) -> Any:
                 return False
             streams[call["stream"]] = lock
             tasks.append(asyncio.create_task(watch(lock, call)))
+        case "work":
+            stop = streams[call["stream"]] = asyncio.Event()
+            tasks.append(asyncio.create_task(work(client, call, stop)))
+        case "stop" if isinstance(streams[call["stream"]], asyncio.Event):
+            streams.pop(call["stream"]).set()
         case "stop":
             await streams.pop(call["stream"]).close()
         case _:

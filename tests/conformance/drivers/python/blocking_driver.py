@@ -2,8 +2,9 @@
 
 import json
 import sys
+import time
 from collections.abc import Callable, Iterable
-from threading import Thread
+from threading import Event, Thread
 from typing import Any
 
 import quorate.sync
@@ -24,6 +25,17 @@ def watch(lock: quorate.sync.Lock, call: Json) -> None:
         translate.emit(call, kind="lost")
 
 
+def handle_job(call: Json, job: quorate.sync.Job) -> None:
+    time.sleep(translate.begin_job(call, job))
+    if job.value == "reject":
+        job.reject("as requested")
+
+
+def work(client: quorate.sync.Client, call: Json, stop: Event) -> None:
+    client.work(call["queue"], lambda job: handle_job(call, job), concurrency=2, stop=stop)
+    translate.emit(call, kind="stopped")
+
+
 def perform(call: Json) -> Any:
     if call["call"] == "connect":
         clients[call["client"]] = quorate.sync.connect(*call["urls"], **translate.options(call))
@@ -38,6 +50,11 @@ def perform(call: Json) -> Any:
                 return False
             streams[call["stream"]] = lock
             Thread(target=watch, args=(lock, call), daemon=True).start()
+        case "work":
+            stop = streams[call["stream"]] = Event()
+            Thread(target=work, args=(client, call, stop), daemon=True).start()
+        case "stop" if isinstance(streams[call["stream"]], Event):
+            streams.pop(call["stream"]).set()
         case "stop":
             streams.pop(call["stream"]).close()
         case _:

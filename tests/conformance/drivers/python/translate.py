@@ -73,13 +73,31 @@ def condition(when: Json | None, locks: Json) -> Any:
 
 
 def step(given: Json, locks: Json) -> Any:
-    kinds = {"set": quorate.Set, "publish": quorate.Publish, "check": quorate.Check, "remove": quorate.Remove}
+    kinds = {
+        "set": quorate.Set,
+        "publish": quorate.Publish,
+        "check": quorate.Check,
+        "remove": quorate.Remove,
+        "done": quorate.Done,
+    }
     arguments = [given[key] for key in ("path", "value") if key in given]
     return kinds[given["action"]](*arguments, condition=condition(given.get("when"), locks))
 
 
 def topics(found: list[quorate.Topic]) -> list[Json]:
     return [{"path": topic.path, "value": topic.value, "version": topic.version} for topic in found]
+
+
+def job_fields(job: Any) -> Json:
+    return {key: getattr(job, key) for key in ("path", "value", "attempt", "receipt")}
+
+
+def begin_job(call: Json, job: Any) -> float:
+    """Returns the seconds that the job takes."""
+    emit(call, **job_fields(job))
+    if job.value == "fail":
+        raise ValueError("as requested")
+    return 4 if job.value == "slow" else 0
 
 
 def unchanged(result: Any) -> Any:
@@ -115,6 +133,8 @@ def begin(client: Any, call: Json, locks: Json) -> tuple[Any, Callable[[Any], An
             return client.edit(path, call["sequence"], value, **write), lambda event: event.sequence
         case "request":
             return client.request(path, value, type=write["type"]), unchanged
+        case "take":
+            return client.take_jobs(call["queue"]), lambda jobs: next(map(job_fields, jobs), None)
         case "get":
             return client.fetch(f">{path}"), lambda found: next(iter(topics(found)), None)
         case "fetch":

@@ -5,10 +5,11 @@ mod translate;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate::client::*;
 use serde_json::{Value as Json, json};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use translate::{Locks, Result, Typed, items, text};
@@ -19,6 +20,8 @@ struct Driver {
     locks: Locks,
     /// The task of each subscription, handler and lock.
     tasks: BTreeMap<String, JoinSet<()>>,
+    /// A worker stops when its sender is dropped.
+    workers: BTreeMap<String, oneshot::Sender<()>>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -60,7 +63,7 @@ impl Driver {
                 Ok(Json::Null)
             }
             "get" | "fetch" | "series" | "history" => read(&client, call).await,
-            "subscribe" | "handle" | "lock" | "stop" => self.stream(&client, call).await,
+            "subscribe" | "handle" | "lock" | "work" | "stop" => self.stream(&client, call).await,
             _ => self.write(&client, call).await,
         }
     }
@@ -120,6 +123,13 @@ impl Driver {
                     None => json!(client.edit_event(path, original, value).await?.sequence),
                 }
             }
+            "take" => json!(
+                client
+                    .take_jobs(text(&call["queue"]), 1, Duration::ZERO)
+                    .await?
+                    .first()
+                    .map(job_fields)
+            ),
             "request" => translate::plain(client.request(path, value).await?.as_value()),
             other => return Err(format!("unknown call: {other}").into()),
         })
@@ -151,6 +161,12 @@ impl Driver {
                     }
                 });
             }
+            "work" => {
+                let (stop, stopped) = oneshot::channel();
+                self.workers.insert(stream.clone(), stop);
+                tasks.spawn(work(client.clone(), text(&call["queue"]).to_owned(), stream, stopped));
+            }
+            "stop" if self.workers.contains_key(&stream) => drop(self.workers.remove(&stream)),
             "lock" => {
                 let Some(lock) = client.try_lock(path, LockScope::Session).await? else {
                     return Ok(json!(false));
@@ -214,4 +230,27 @@ async fn read(client: &Client, call: &Json) -> Result<Json> {
             json!({"values": values.collect::<Json>(), "purged": page.purged_before.is_some()})
         }
     })
+}
+
+fn job_fields(job: &Job) -> Json {
+    json!({"path": job.path, "value": translate::plain(job.value()), "attempt": job.attempt, "receipt": job.receipt})
+}
+
+async fn work(client: Client, queue: String, stream: String, stopped: oneshot::Receiver<()>) {
+    let stop = async { stopped.await.unwrap_or_default() };
+    match client.work(&queue, 2, stop, |job| handle_job(job, stream.clone())).await {
+        Ok(()) => emit(&stream, &json!({"kind": "stopped"})),
+        Err(error) => emit(&stream, &json!({"kind": "failed", "text": error.to_string()})),
+    }
+}
+
+async fn handle_job(job: Job, stream: String) -> Settlement {
+    emit(&stream, &job_fields(&job));
+    match job.value() {
+        Some(Value::String("fail")) => return job.retry("as requested"),
+        Some(Value::String("reject")) => return job.reject("as requested"),
+        Some(Value::String("slow")) => tokio::time::sleep(Duration::from_secs(4)).await,
+        _ => {}
+    }
+    job.done()
 }

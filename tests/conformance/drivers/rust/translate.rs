@@ -109,6 +109,7 @@ pub(super) fn step(step: &Json, locks: &Locks) -> Result<Step> {
         "set" => Step::set(path, typed.value()?),
         "publish" => Step::publish(path, typed.value()?, &Headers::none()),
         "remove" => Step::remove(path),
+        "done" => Step::done(path),
         _ => Step::check(path),
     };
     Ok(action.when(&constraint(&step["when"], locks)?))

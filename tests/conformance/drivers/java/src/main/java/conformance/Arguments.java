@@ -88,6 +88,7 @@ record Arguments(Map<String, AutoCloseable> streams) {
                 Step.remove(
                         path,
                         step.optional("when").stream().map(this::condition).toArray(Condition[]::new));
+            case "done" -> Step.done(path);
             default -> Step.check(path, condition(step.path("when")));
         };
     }

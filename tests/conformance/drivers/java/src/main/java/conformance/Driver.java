@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.io.UncheckedIOException;
+import java.time.Duration;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.Locale;
@@ -20,6 +21,7 @@ import java.util.concurrent.CompletionException;
 import java.util.function.Consumer;
 import quorate.Client;
 import quorate.Event;
+import quorate.Job;
 import quorate.Lock;
 import quorate.QuorateException;
 import quorate.ReadOption;
@@ -140,6 +142,17 @@ public final class Driver {
                 lock.ifPresent(held -> held.lost().thenRun(() -> emit(call, Map.of("kind", "lost"))));
                 yield lock.isPresent() && keep(call, lock.get());
             }
+            case "take" ->
+                client.queue(call.path("queue").asText()).take(1, Duration.ZERO).join().stream()
+                        .map(Driver::job)
+                        .findFirst()
+                        .orElse(null);
+            case "work" -> {
+                var queue = client.queue(call.path("queue").asText());
+                var worker = queue.work(2, job -> handleJob(call, job)).join();
+                worker.closed().thenRun(() -> emit(call, Map.of("kind", "stopped")));
+                yield keep(call, worker);
+            }
             case "stop", "close" -> {
                 streams.getOrDefault(call.path("stream").asText(), client).close();
                 yield true;
@@ -151,6 +164,22 @@ public final class Driver {
     private boolean keep(JsonNode call, AutoCloseable stream) {
         streams.put(call.path("stream").asText(), stream);
         return true;
+    }
+
+    private static Object job(Job job) {
+        return Map.of(
+                "path", job.path(), "value", json(job.value()), "attempt", job.attempt(), "receipt", job.receipt());
+    }
+
+    private static void handleJob(JsonNode call, Job job) throws InterruptedException {
+        emit(call, job(job));
+        if (job.value().equals(Value.of("slow"))) {
+            Thread.sleep(4_000);
+        } else if (job.value().equals(Value.of("fail"))) {
+            throw new IllegalStateException("as requested");
+        } else if (job.value().equals(Value.of("reject"))) {
+            job.reject("as requested").join();
+        }
     }
 
     private static Object echo(Requests.Request request) {
