@@ -114,10 +114,10 @@ pub enum QueueAction {
     /// Ends a pause.
     #[n(1)]
     Resume,
-    /// Gives new attempts to the dead job at this position, or to the oldest 1,000 dead jobs.
+    /// Gives new attempts to the dead job at this position, or to the 1,000 jobs that died first.
     #[n(2)]
     Retry(#[n(0)] Option<Position>),
-    /// Deletes the dead job at this position, or the oldest 1,000 dead jobs.
+    /// Deletes the dead job at this position, or the 1,000 jobs that died first.
     #[n(3)]
     Drop(#[n(0)] Option<Position>),
     /// Removes the queue if it has no jobs.

@@ -22,6 +22,8 @@ pub(super) struct Indexes {
     /// The ends of delays, in wall time.
     pub(super) delayed: OrdSet<(u64, Position)>,
     pub(super) dead: OrdSet<Position>,
+    /// The dead jobs by the log time of their last attempt.
+    pub(super) deaths: OrdSet<(u64, Position)>,
     pub(super) error_bytes: u64,
     pub(super) sum: ItemSum,
 }
@@ -61,7 +63,10 @@ impl Indexes {
             JobState::Leased | JobState::Backoff => {
                 set(&mut self.timers, (job.until_ms, position), is_present)
             }
-            JobState::Dead => set(&mut self.dead, position, is_present),
+            JobState::Dead => {
+                set(&mut self.dead, position, is_present);
+                set(&mut self.deaths, (job.until_ms, position), is_present);
+            }
         }
         if let (JobState::Leased, Some((lease, _))) = (job.state, &job.lease) {
             set(&mut self.leased, (*lease, turn, position), is_present);

@@ -16,6 +16,8 @@ pub(crate) struct Publisher {
     pub(crate) class: ClientClass,
     /// The memory that such jobs may take in all queues before they reach the reserve.
     pub(crate) room_bytes: u64,
+    /// Whether the command can still be undone.
+    pub(crate) may_be_refused: bool,
 }
 
 impl Queue {
@@ -94,7 +96,12 @@ impl QueueTable {
                     queue.oldest_for(&job.content, exceeded.limit)
                 }
                 Err(_) if job.content.is_by_cluster => None,
-                Err(exceeded) => return Err(exceeded),
+                Err(exceeded) if publisher.may_be_refused => return Err(exceeded),
+                // The publisher will be acknowledged, so the job must not be lost.
+                Err(exceeded) => {
+                    debug_assert!(false, "the estimate of the jobs was too low: {exceeded}");
+                    Some(Vec::new())
+                }
             };
             self.change(name, |queue| {
                 queue.totals.accepted += 1;

@@ -63,7 +63,7 @@ pub struct Job {
     pub(super) turn: Option<u64>,
     /// The wall time at which it got its turn, or will get it.
     pub(super) due_ms: u64,
-    /// The log time at which its lease or its backoff ends.
+    /// The log time at which its lease or its backoff ends, or at which it died.
     pub(super) until_ms: u64,
     /// The command and the principal of the last lease, whose receipt stays valid until the next lease.
     pub(super) lease: Option<(Index, SmolStr)>,

@@ -75,7 +75,9 @@ impl Queue {
     /// The job for which a receipt is valid. The cluster, whose `worker` is `None`, can use every receipt.
     pub(crate) fn job_of(&self, receipt: &Receipt, worker: Option<&str>) -> Option<&Job> {
         let job = self.job(receipt.job).filter(|_| receipt.queue == self.name())?;
-        let (lease, holder) = job.lease.as_ref()?;
+        // A later job of its path may have begun.
+        let is_overtaken = job.state == JobState::Dead && self.options().order != JobOrder::Any;
+        let (lease, holder) = job.lease.as_ref().filter(|_| !is_overtaken)?;
         #[cfg(feature = "fuzzing")]
         if ACCEPTS_STALE_RECEIPTS.get() {
             return Some(job);
@@ -102,7 +104,6 @@ impl Queue {
         let delay_ms = settlement.delay_ms.map(|it| it.min(DELAY_MS_MAX));
         match settlement.result {
             JobResult::Done => self.finish(position),
-            // A later job of its path may have begun.
             _ if job.state == JobState::Dead => return false,
             JobResult::Extend => {
                 let until_ms =
@@ -144,6 +145,7 @@ impl Queue {
             } else if result == JobResult::Reject || job.attempts >= attempts_max {
                 job.state = JobState::Dead;
                 job.turn = None;
+                job.until_ms = now_ms;
                 return;
             } else {
                 BACKOFF_MS_MIN
@@ -200,12 +202,12 @@ impl Queue {
         }
     }
 
-    /// The dead job at a position, or the first page of dead jobs.
+    /// The dead job at a position, or the page of jobs that died first. A retried job that dies again thus comes last.
     pub(crate) fn choose_dead(&self, wanted: Option<Position>) -> Vec<Position> {
         let dead = &self.indexes.dead;
         match wanted {
             Some(position) => dead.contains(&position).then_some(position).into_iter().collect(),
-            None => dead.iter().take(PAGE_ITEMS_MAX).copied().collect(),
+            None => self.indexes.deaths.iter().take(PAGE_ITEMS_MAX).map(|it| it.1).collect(),
         }
     }
 

@@ -126,9 +126,9 @@ limits! {
     BranchQuota = "branch_quota", Item("branch"), Quota,
         "topics or bytes", "remove topics or shorten values";
     QueueJobs = "queue_jobs", Item("work queue"), QueueOption("--max-jobs"),
-        "jobs", "run more workers or drop dead jobs";
+        "jobs", "let workers finish jobs, drop dead ones";
     QueueBytes = "queue_bytes", Item("work queue"), QueueOption("--max-bytes"),
-        "bytes of jobs", "run more workers or drop dead jobs";
+        "bytes of jobs", "let workers finish jobs, drop dead ones";
     OverlappingQueues = "overlapping_queues", Item("path"), Fixed(8),
         "work queues", "use narrower selectors";
     Receipts = "receipts", Item("request"), Fixed(256),
@@ -202,7 +202,7 @@ limits! {
     IdempotencyKeys = "idempotency_keys", ClusterPool, Memory,
         "idempotency keys of the last ten minutes", "retry later, or combine writes into transactions";
     JobBytes = "job_bytes", ClusterPool, Memory,
-        "bytes of jobs", "run more workers or drop dead jobs";
+        "bytes of jobs", "let workers finish jobs, drop dead ones";
     Queues = "queues", Cluster, Fixed(256),
         "work queues", "remove a queue";
     Members = "members", Cluster, Fixed(super::MEMBERS_MAX),

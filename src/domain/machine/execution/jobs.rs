@@ -58,12 +58,9 @@ impl Machine {
         }
         let is_by_cluster = context.origin.session == SessionId::CLUSTER
             || matches!(&command, Command::PublishMessage(it) if it.is_will);
-        let publisher = Publisher {
-            class: ClientClass::EndUser,
-            room_bytes: self.room_for_jobs(is_by_cluster, context),
-        };
-        let may_be_refused = !is_by_cluster
-            && self.may_refuse_jobs(&command, command_bytes, publisher.room_bytes, context);
+        let room_bytes = self.room_for_jobs(is_by_cluster, context);
+        let may_be_refused =
+            !is_by_cluster && self.may_refuse_jobs(&command, command_bytes, room_bytes, context);
         let before = may_be_refused.then(|| self.clone());
         let stream = stream_of(&command);
         let steps =
@@ -79,13 +76,12 @@ impl Machine {
         let class = before
             .as_ref()
             .and_then(|_| self.class_of(context.origin.session))
-            .unwrap_or(publisher.class);
-        let publisher = Publisher { class, ..publisher };
+            .unwrap_or(ClientClass::EndUser);
+        let publisher = Publisher { class, room_bytes, may_be_refused };
         let added = effects
             .own()
             .iter()
             .try_for_each(|event| self.add_job(event, is_by_cluster, publisher, context));
-        debug_assert!(added.is_ok() || may_be_refused, "the estimate of the jobs was too low");
         let (Err((reason, path)), Some(before)) = (added, before) else { return Ok(outcome) };
 
         *self = before;
@@ -180,7 +176,7 @@ impl Machine {
             is_by_cluster,
         };
         let refusal = |reason| (reason, topic.path.clone());
-        if !is_by_cluster {
+        if publisher.may_be_refused {
             due_ms(&content.headers, context.wall_time_ms).map_err(refusal)?;
         }
         self.queues.accept(&names, content, publisher).map_err(|exceeded| refusal(exceeded.into()))

@@ -1,13 +1,14 @@
 //! End users take all that they can of each resource, and others still get some.
 
 use quorate_domain::command::{
-    Command, RegisterHandler, RequestKey, Subscribe, SubscriptionLimits,
+    Command, PutQueue, RegisterHandler, RequestKey, Subscribe, SubscriptionLimits,
 };
 use quorate_domain::limits::Limit;
 use quorate_domain::limits::table::Scope;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::session::messaging::SubscriptionOptions;
+use quorate_domain::work_queue::QueueOptions;
 
 use super::{Public, put};
 use crate::machine::fixture::path;
@@ -45,6 +46,7 @@ fn take(
                 properties: Vec::new(),
             }),
             Limit::IdempotencyKeys => put("team/a", 1),
+            Limit::JobBytes => put("team/a", 2_000 + number as usize % 100),
             Limit::DetachedSessions => break,
             other => panic!("the test does not know how to take {other:?}"),
         };
@@ -75,11 +77,16 @@ fn one_and_then_a_hundred_users_leave_some_of_every_pool() {
     // The answers of end users also count towards the memory of sessions, which refuses them first.
     for limit in pools.filter(|it| *it != Limit::DetachedAnswerBytes) {
         let mut public = Public::new();
-        public.limit_state(if matches!(limit, Limit::SessionBytes | Limit::IdempotencyKeys) {
-            64 << 20
-        } else {
-            4 << 30
+        public.limit_state(match limit {
+            Limit::SessionBytes | Limit::IdempotencyKeys => 64 << 20,
+            Limit::JobBytes => 32 << 20,
+            _ => 4 << 30,
         });
+        if limit == Limit::JobBytes {
+            let admin = public.open("admin", "ADMINISTRATOR").ok();
+            let queue = PutQueue { name: "q".to_owned(), options: QueueOptions::new("?team//") };
+            assert_eq!(public.apply(admin, &Command::PutQueue(queue)), Outcome::Done);
+        }
         for user in 1..=100 {
             let principal = format!("app:{user}");
             let refusal = loop {

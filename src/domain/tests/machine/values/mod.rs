@@ -5,3 +5,4 @@ mod json;
 mod pointer;
 mod publish_message;
 mod types;
+mod work_queues;
