@@ -142,8 +142,12 @@ impl Planner<'_> {
         let command = command(path.clone(), value, topic)?;
         // A message may remove the topic of a will until the log has that will.
         let may_vanish = matches!(topic, TopicAction::Add { .. }) && self.replaces_will(&command);
-        let addition =
-            (missing == MissingTopic::Create || may_vanish).then_some((path, topic_type));
+        // The message adds its topic too. A separate addition would stay if a full queue refuses the message.
+        let may_be_refused =
+            matches!((&command, topic), (Command::PublishMessage(_), TopicAction::Add { .. }))
+                && self.view.queues().selecting(&path).next().is_some();
+        let adds = missing == MissingTopic::Create && !may_be_refused || may_vanish;
+        let addition = adds.then_some((path, topic_type));
         Ok(Planned { addition, command })
     }
 
