@@ -126,12 +126,12 @@ pub use quorate_protocol::handshake::{Credentials, NodeAddress, ResetReason, Sta
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use quorate_protocol::json::TransactionDocument;
+pub use quorate_protocol::queues::{ListedQueue, WireJob as JobFields};
 pub use quorate_protocol::read::authentication::Allowance;
 pub use quorate_protocol::read::metrics::{
     Counted, ListedCollector, MetricCollector, MetricsQuestion, MissingMetrics, NodeDetail,
     NodeMetrics, TopicGrouping,
 };
-pub use quorate_protocol::queues::{ListedQueue, WireJob as JobFields};
 pub use quorate_protocol::read::remotes::{
     Link as RemoteLink, LinkState as RemoteLinkState, ListedRemote, WireRemote as RemoteServer,
 };

@@ -333,7 +333,8 @@ async fn write(
         let listening = shared.deliveries().is_listening() || !shared.receivers().is_empty();
         let (waiting_since, paused) = {
             let outbox = shared.outbox();
-            (outbox.waiting_since(), outbox.paused_until())
+            // A missing heartbeat is the earlier sign.
+            (outbox.waiting_since().filter(|due| !listening || *due <= now), outbox.paused_until())
         };
         watcher.set_idle_interval(last_seen.idle_interval());
         let (verdict, next) =

@@ -141,10 +141,10 @@ impl Outbox {
         self.commands.len()
     }
 
-    /// When the oldest unanswered request was sent.
+    /// Since when an answer is due. For a worker that waits for jobs, this time can lie ahead.
     pub(super) fn waiting_since(&self) -> Option<Instant> {
         let commands = [&self.commands, &self.local].map(Commands::waiting_since);
-        let reads = self.reads.open.values().map(|read| read.sent_at);
+        let reads = self.reads.open.values().map(|read| read.due_since());
         commands.into_iter().flatten().chain(reads).min()
     }
 

@@ -42,6 +42,15 @@ pub(super) struct OpenRead {
     pub(super) sent_at: Instant,
 }
 
+impl OpenRead {
+    /// A node delays its answer to an idle worker, who would otherwise ping it all the time.
+    pub(super) fn due_since(&self) -> Instant {
+        let Query::AwaitJobs(wait) = &self.read.query else { return self.sent_at };
+        let delay_ms = wait.wait_ms.min(self.read.deadline_ms.unwrap_or_default() / 2);
+        self.sent_at + Duration::from_millis(delay_ms.into())
+    }
+}
+
 impl Outbox {
     /// Stores a read and writes its frame.
     pub(crate) fn read(

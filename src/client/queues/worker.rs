@@ -7,17 +7,17 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::{Client, ErrorCode, Job, JobResult, RequestError, Settlement};
+use crate::{Client, ErrorCode, Job, JobResult, RequestError, SessionEnded, Settlement};
 
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Calls `handler` for each job of a queue, for up to `concurrency` jobs at a time, and reports the settlement that it returns.
     /// The leases are extended while the handler runs, so it must not block its thread. When `stop` completes, the running
-    /// jobs are finished and the call returns.
+    /// jobs are finished and the call returns. It also returns when the client is closed.
     ///
     /// # Errors
-    /// Returns a [`RequestError`] if the queue does not exist, the session lacks its roles, or the session has ended. The
+    /// Returns a [`RequestError`] if the queue does not exist, the session lacks its roles, or the cluster has ended the session. The
     /// worker continues through outages.
     pub async fn work<F: Future<Output = Settlement>>(
         &self,
@@ -96,10 +96,15 @@ impl Client {
                     free.forget_permits(taken.jobs.len());
                     taken.jobs.into_iter().for_each(|job| drop(jobs.try_send(job)));
                 }
+                Err(_) if self.is_closed() => return Ok(()),
                 Err(error) if self.is_final(&error) => return Err(error),
                 Err(_) => tokio::time::sleep(FAILURE_PAUSE).await,
             }
         }
+    }
+
+    fn is_closed(&self) -> bool {
+        self.states().borrow().ended().is_some_and(|it| matches!(*it, SessionEnded::Closed))
     }
 
     fn is_final(&self, error: &RequestError) -> bool {

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use super::{await_jobs, leased_jobs, queue_for, wire_job};
 use crate::context::GatewayContext;
-use crate::session::refusal::OpenRefused;
+use crate::session::refusal::{OpenRefused, RETRY_MS};
 use crate::session::request::reads::refused;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
 use quorate_domain::work_queue::{Counts, Queue, Totals};
+use quorate_protocol::ErrorCode;
 use quorate_protocol::queues::{JobWait, JobsRead, ListedQueue, WireJob};
 use quorate_protocol::read::Answer;
 
@@ -71,7 +72,8 @@ pub(crate) async fn wait(
     tokio::select! {
         () = await_jobs(context, &wait.queue, wait.max) => {}
         () = tokio::time::sleep(Duration::from_millis(wait.wait_ms.into()).min(patience / 2)) => {}
-        () = stop.stopped() => {}
+        // An ordinary answer would make the worker ask again at once.
+        () = stop.stopped() => return Err(refused(ErrorCode::Draining, "the node is stopping", Some(RETRY_MS))),
     }
     Ok(Answer::JobsReady(ready()? > 0))
 }
