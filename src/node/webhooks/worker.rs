@@ -219,7 +219,7 @@ impl Worker {
                 self.paused_until = self.paused_until.max(now + self.pause.max(asked));
                 // The job waits longer than the worker, so that other jobs get through if this one is the cause.
                 Settlement::new(receipt, JobResult::Release)
-                    .after_ms(milliseconds((4 * self.pause).max(asked)))
+                    .after_ms(milliseconds((2 * self.pause).max(asked)))
             }
             Fault::Gone => {
                 let pause = Command::ManageQueue(ManageQueue {
