@@ -56,6 +56,7 @@ fn promtool(arguments: &[&str], input: &str) {
 fn alerts_and_dashboard_name_metrics_that_a_node_has() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path(), &[]);
+    printed(&cluster, "queues put crm --select ?orders// --webhook --when-full refuse");
     let ports = fs::read_to_string(cluster.dir.join("n1/ports.json")).unwrap();
     let ports: Value = serde_json::from_str(&ports).unwrap();
     let http = ports["http"].as_str().unwrap();

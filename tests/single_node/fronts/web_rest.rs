@@ -530,6 +530,8 @@ async fn the_description_names_every_route() {
         "/v1/login",
         "/v1/logout",
         "/v1/nodes",
+        "/v1/queues/{name}/settle",
+        "/v1/queues/{name}/take",
         "/v1/tickets",
         "/v1/topics",
         "/v1/topics/{path}",
