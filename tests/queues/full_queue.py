@@ -104,7 +104,7 @@ class Scene:
         await self.queue.command("resume")
         await until("the workers have all jobs", lambda: len(self.handled) >= len(self.accepted))
         await self.queue.expect_all_done(count)
-        assert self.handled == self.accepted
+        assert self.handled == self.accepted, (self.accepted - self.handled, self.handled - self.accepted)
 
 
 async def fillers_stop_nobody(cluster: Cluster, is_full: bool) -> None:
@@ -112,7 +112,9 @@ async def fillers_stop_nobody(cluster: Cluster, is_full: bool) -> None:
     fillers = [f"filler{number}" for number in range(100)]
     for name in fillers:
         cluster.secret(name)
-    await scene.queue.command("put", "--select=?orders//", "--workers=BACKEND", f"--max-jobs={scene.limit}")
+    # No lease expires on a busy machine, so each job has to arrive exactly once.
+    options = ["--select=?orders//", "--workers=BACKEND", f"--max-jobs={scene.limit}", "--lease=10m"]
+    await scene.queue.command("put", *options)
     async with AsyncExitStack() as clients, asyncio.TaskGroup() as tasks:
         backend = await clients.enter_async_context(connect(cluster))
         workers = []

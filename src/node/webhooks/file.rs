@@ -21,7 +21,7 @@ const OTHERS: u32 = 0o007;
 /// The shortest key that the Standard Webhooks specification allows.
 const KEY_BYTES_MIN: usize = 24;
 const FORM: &str =
-    r#"expected url = "…" and secrets = ["whsec_…"], and optionally ca, allow_http and [headers]"#;
+    r#"expected url = "…" and secrets = ["whsec_…"], and optionally ca, allow_http and [headers]; if the line looks right, retype its spaces and quotes"#;
 
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -61,7 +61,8 @@ impl WebhookFile {
 
     /// Blocks on the disk.
     pub(super) fn into_endpoint(self) -> Result<Endpoint, String> {
-        let url = Url::parse(self.url.trim()).map_err(|error| format!("url: {error}"))?;
+        let url = Url::parse(self.url.trim()).ok().filter(Url::has_host);
+        let url = url.ok_or("url must be a complete URL, such as https://crm.example/hook")?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_local =
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
@@ -123,6 +124,7 @@ mod tests {
             (valid.replace("00", ""), "24 bytes"),
             (valid.replace("127.0.0.1", "crm.invalid"), "allow_http"),
             (valid.replace("http", "ftp"), "https://"),
+            (valid.replace("http://127.0.0.1", "localhost:80"), "complete URL"),
             (format!("{valid}ca = 'missing.pem'"), "ca names"),
             (format!("{valid}[headers]\n'a b' = 'HIDDEN'"), "header"),
         ] {

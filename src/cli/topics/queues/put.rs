@@ -31,7 +31,7 @@ pub(super) struct Put {
     /// Run the jobs of each path one at a time and in order.
     #[arg(long)]
     ordered: bool,
-    /// Like --ordered, and a new value replaces the waiting job of its path.
+    /// Like --ordered, and a new value replaces all jobs of its path that no worker has.
     #[arg(long)]
     latest: bool,
     /// Make a job for each removed topic too.
@@ -70,6 +70,35 @@ impl Put {
         options.max_jobs = self.max_jobs;
         options.max_bytes = self.max_bytes;
         Definition::new(&self.name, options.clone()).map_err(Failure::usage)?;
-        Ok(output::put(client.put_queue(&self.name, options).await?))
+        // The list needs another permission, and only serves the note.
+        let queues = client.queues().await.unwrap_or_default();
+        let has_changed = client.put_queue(&self.name, options.clone()).await?;
+        if let Some(former) = queues.iter().find(|it| it.name == self.name) {
+            changes(&former.options, &options).for_each(output::note);
+        }
+        Ok(output::put(has_changed))
+    }
+}
+
+/// An omitted option returns to its default, which the user may not expect.
+fn changes(former: &QueueOptions, new: &QueueOptions) -> impl Iterator<Item = String> {
+    let [former, new] = [former, new].map(|it| serde_json::json!(it));
+    let fields = former.as_object().cloned().unwrap_or_default();
+    fields.into_iter().filter_map(move |(name, before)| {
+        let after = new.get(&name).filter(|after| **after != before)?;
+        Some(output::visible(&format!("{name} has changed from {before} to {after}")).into_owned())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_that_returns_to_its_default_is_reported() {
+        let mut former = QueueOptions::new("?a//");
+        former.attempts = 2;
+        let found: Vec<_> = changes(&former, &QueueOptions::new("?a//")).collect();
+        assert_eq!(found, ["attempts has changed from 2 to 10"]);
     }
 }
