@@ -1,7 +1,7 @@
 //! The jobs of the work queues that a client has joined with `$share/QUEUE/FILTER`.
 //!
-//! MQTT cannot extend a lease. Each acknowledgement therefore extends the leases of the client's other jobs: a client that
-//! works through them one by one keeps them, and a client that hangs loses them.
+//! MQTT cannot extend a lease. Each acknowledgement therefore extends the leases of the client's later jobs: a client that
+//! works through them one by one keeps them, and a client that hangs or skips a job loses it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::batch::{Batch, Recipient};
 use super::packets::Addressed;
 use super::record::{Message, NEVER};
+use super::window::Window;
 use crate::codec::{Acknowledgement, PropertyValue, Qos, Step, id};
 use crate::message::{Envelope, payload_of};
 use crate::names;
@@ -24,11 +25,14 @@ use quorate_domain::id::Index;
 use quorate_domain::security::rights::group_of;
 use quorate_domain::work_queue::{Job, JobResult, Receipt, Settlement};
 use quorate_gateway::queues::{await_jobs, queue_for};
+use quorate_protocol::ErrorCode;
 
 /// The most jobs that a connection has of each queue.
 const LEASED_MAX: usize = 16;
 /// The shortest time between two extensions of a lease.
 const EXTENSION_PAUSE: Duration = Duration::from_millis(100);
+/// A full window that has moved within this time will soon have a place for another job.
+const MOVING_TIME: Duration = Duration::from_millis(250);
 /// How often a worker without a queue or without the role checks again.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 const RETURN_PATIENCE: Duration = Duration::from_secs(5);
@@ -38,7 +42,12 @@ const PROPERTIES: [&str; 4] =
 
 /// The client's workers, by queue.
 #[derive(Default)]
-pub(crate) struct Jobs(BTreeMap<String, Worker>);
+pub(crate) struct Jobs {
+    workers: BTreeMap<String, Worker>,
+    /// Whether the client has acknowledged any message since the last commands, and when that last held.
+    has_moved: bool,
+    moved_at: Option<Instant>,
+}
 
 #[derive(Default)]
 struct Worker {
@@ -56,47 +65,51 @@ enum Phase {
     Idle,
     Waiting(BoxFuture<'static, ()>),
     Woken,
-    /// A command with these settlements is unanswered.
-    Taking(Vec<Settlement>),
+    /// A command with these settlements, which asks for so many jobs, is unanswered.
+    Taking(Vec<Settlement>, u16),
 }
 
 struct Leased {
     receipt: Receipt,
     /// `None` until the job has been sent.
     packet_id: Option<u16>,
-    extended_at: Instant,
+    /// `None` once the client has acknowledged a later job.
+    extended_at: Option<Instant>,
 }
 
 impl std::fmt::Debug for Jobs {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        to.debug_set().entries(self.0.keys()).finish()
+        to.debug_set().entries(self.workers.keys()).finish()
     }
 }
 
 impl Jobs {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.workers.is_empty()
     }
 
     pub(crate) fn has(&self, filter: &str) -> bool {
         group_of(filter)
-            .and_then(|name| self.0.get(name))
+            .and_then(|name| self.workers.get(name))
             .is_some_and(|it| it.filters.contains_key(filter))
     }
 
     pub(crate) fn join(&mut self, filter: &str, subscription_id: Option<u32>) {
-        let worker = self.0.entry(group_of(filter).unwrap_or_default().to_owned()).or_default();
+        let worker =
+            self.workers.entry(group_of(filter).unwrap_or_default().to_owned()).or_default();
         worker.filters.insert(filter.to_owned(), subscription_id);
     }
 
     /// Returns whether the client had this filter.
     pub(crate) fn leave(&mut self, filter: &str) -> bool {
-        group_of(filter).and_then(|name| self.0.get_mut(name)?.filters.remove(filter)).is_some()
+        group_of(filter)
+            .and_then(|name| self.workers.get_mut(name)?.filters.remove(filter))
+            .is_some()
     }
 
     /// Completes when a queue has jobs for the client.
     pub(super) fn poll_woken(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        for worker in self.0.values_mut() {
+        for worker in self.workers.values_mut() {
             if let Phase::Waiting(waiting) = &mut worker.phase
                 && waiting.poll_unpin(context).is_ready()
             {
@@ -107,30 +120,44 @@ impl Jobs {
         Poll::Pending
     }
 
-    /// The commands that are due. The queues share the client's Receive Maximum equally.
+    /// The commands that are due. The queues share the client's Receive Maximum equally. A job that cannot be sent would use an
+    /// attempt while other workers are idle, so the client gets jobs only for the free places of its window.
     pub(super) fn commands(
         &mut self,
         recipient: &Recipient,
-        receive_maximum: usize,
+        window: &Window,
         now: Instant,
     ) -> Vec<TakeJobs> {
-        self.0.retain(|_, it| {
+        self.workers.retain(|_, it| {
             !(it.filters.is_empty() && it.leased.is_empty() && it.settle.is_empty())
-                || matches!(it.phase, Phase::Taking(_))
+                || matches!(it.phase, Phase::Taking(..))
         });
-        let share = (receive_maximum / self.0.len().max(1)).clamp(1, LEASED_MAX);
-        self.0
-            .iter_mut()
-            .filter_map(|(name, worker)| worker.command(name, recipient, share, now))
-            .collect()
+        if std::mem::take(&mut self.has_moved) {
+            self.moved_at = Some(now);
+        }
+        let is_moving = self.moved_at.is_some_and(|it| now < it + MOVING_TIME);
+        let share = (window.receive_maximum() / self.workers.len().max(1)).clamp(1, LEASED_MAX);
+        let unsent: usize = self.workers.values().map(Worker::unsent).sum();
+        let mut places = window.free_places().saturating_sub(unsent);
+        let mut commands = Vec::new();
+        for (name, worker) in &mut self.workers {
+            // Other messages can keep the window full all the time.
+            let least = usize::from(is_moving && worker.unsent() == 0);
+            let room = share.saturating_sub(worker.leased.len()).min(places.max(least));
+            if let Some(command) = worker.command(name, recipient, room as u16, now) {
+                places = places.saturating_sub(command.max.into());
+                commands.push(command);
+            }
+        }
+        commands
     }
 
     /// Takes the answer to a command, which has leased its jobs at `index` unless it was refused.
     pub(super) fn answered(&mut self, name: &str, index: Index, recipient: &Recipient) {
-        let Some(worker) = self.0.get_mut(name) else { return };
+        let Some(worker) = self.workers.get_mut(name) else { return };
         worker.phase = Phase::Idle;
         if let Some(queue) = recipient.context.replication.shared_view().queues().get(name) {
-            let extended_at = recipient.context.clock.now();
+            let extended_at = Some(recipient.context.clock.now());
             let receipts = queue.leased_by(index).filter_map(|job| queue.receipt(job));
             worker.leased.extend(receipts.map(|receipt| Leased {
                 receipt,
@@ -141,7 +168,7 @@ impl Jobs {
     }
 
     pub(super) fn write(&mut self, batch: &mut Batch<'_>) {
-        for (name, Worker { filters, leased, settle, .. }) in &mut self.0 {
+        for (name, Worker { filters, leased, settle, .. }) in &mut self.workers {
             leased.retain_mut(|Leased { receipt, packet_id, .. }| {
                 if packet_id.is_some() || !batch.takes_more() {
                     return true;
@@ -168,12 +195,12 @@ impl Jobs {
     }
 
     pub(super) fn acknowledged(&mut self, answer: Acknowledgement) {
-        for worker in self.0.values_mut().filter(|_| answer.step == Step::Acknowledged) {
+        self.has_moved = true;
+        for worker in self.workers.values_mut().filter(|_| answer.step == Step::Acknowledged) {
             let place = worker.leased.iter().position(|it| it.packet_id == Some(answer.packet_id));
-            let Some(Leased { receipt, .. }) = place.and_then(|place| worker.leased.remove(place))
-            else {
-                continue;
-            };
+            let Some(place) = place else { continue };
+            worker.leased.iter_mut().take(place).for_each(|skipped| skipped.extended_at = None);
+            let Some(Leased { receipt, .. }) = worker.leased.remove(place) else { continue };
             worker.settle.push(match answer.reason.is_failure() {
                 true => Settlement::new(receipt, JobResult::Reject)
                     .because(format!("PUBACK with the reason code {:#04x}", answer.reason.0)),
@@ -184,8 +211,8 @@ impl Jobs {
 
     /// Returns the jobs of a connection that has ended. If the client has failed, its oldest job may be the cause, and uses an attempt.
     pub(super) fn give_back(&mut self, recipient: &Recipient, has_failed: bool) {
-        for (queue, Worker { phase, leased, mut settle, .. }) in std::mem::take(&mut self.0) {
-            if let Phase::Taking(unanswered) = phase {
+        for (queue, Worker { phase, leased, mut settle, .. }) in std::mem::take(&mut self.workers) {
+            if let Phase::Taking(unanswered, _) = phase {
                 settle.extend(unanswered);
             }
             settle.extend(leased.into_iter().enumerate().map(|(place, job)| {
@@ -195,6 +222,13 @@ impl Jobs {
                     false => Settlement::new(job.receipt, JobResult::Release),
                 }
             }));
+            let Recipient { context, session, .. } = recipient;
+            let denial =
+                queue_for(context, &context.replication.shared_view(), *session, &queue).err();
+            // The cluster reports these results, so it has to check the worker's roles.
+            if denial.is_some_and(|it| it.code == ErrorCode::PermissionDenied) {
+                settle.iter_mut().for_each(|it| it.result = JobResult::Release);
+            }
             if settle.is_empty() {
                 continue;
             }
@@ -213,36 +247,44 @@ impl Jobs {
 }
 
 impl Worker {
+    /// The jobs that will need a place in the window.
+    fn unsent(&self) -> usize {
+        let asked = if let Phase::Taking(_, max) = self.phase { max.into() } else { 0 };
+        self.leased.iter().filter(|it| it.packet_id.is_none()).count().saturating_add(asked)
+    }
+
     fn command(
         &mut self,
         name: &str,
         recipient: &Recipient,
-        share: usize,
+        room: u16,
         now: Instant,
     ) -> Option<TakeJobs> {
-        let room = if self.filters.is_empty() {
-            0
-        } else {
-            share.saturating_sub(self.leased.len()) as u16
-        };
+        let room = if self.filters.is_empty() { 0 } else { room };
         match self.phase {
-            Phase::Taking(_) => return None,
+            Phase::Taking(..) => return None,
             _ if !self.settle.is_empty() => {
-                for job in
-                    self.leased.iter_mut().filter(|it| now >= it.extended_at + EXTENSION_PAUSE)
+                for job in self
+                    .leased
+                    .iter_mut()
+                    .filter(|it| it.extended_at.is_some_and(|at| now >= at + EXTENSION_PAUSE))
                 {
-                    job.extended_at = now;
+                    job.extended_at = Some(now);
                     self.settle.push(Settlement::new(&job.receipt, JobResult::Extend));
                 }
             }
-            Phase::Woken => {}
+            Phase::Woken if room > 0 => {}
+            Phase::Woken => {
+                self.phase = Phase::Idle;
+                return None;
+            }
             Phase::Idle if room > 0 => {
                 self.phase = Phase::Waiting(wait(recipient, name.to_owned(), room));
                 return None;
             }
             Phase::Idle | Phase::Waiting(_) => return None,
         }
-        self.phase = Phase::Taking(self.settle.clone());
+        self.phase = Phase::Taking(self.settle.clone(), room);
         Some(TakeJobs {
             queue: name.to_owned(),
             settle: std::mem::take(&mut self.settle),

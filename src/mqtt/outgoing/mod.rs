@@ -271,7 +271,7 @@ impl Outgoing {
     }
 
     pub(super) fn job_commands(&mut self, now: Instant) -> Vec<TakeJobs> {
-        self.jobs.commands(&self.recipient, self.sender.window.receive_maximum(), now)
+        self.jobs.commands(&self.recipient, &self.sender.window, now)
     }
 
     pub(super) fn jobs_taken(&mut self, queue: &str, index: Index) {

@@ -257,6 +257,10 @@ impl Window {
         self.in_flight_max
     }
 
+    pub(super) fn free_places(&self) -> usize {
+        self.in_flight_max.saturating_sub(self.in_flight.len())
+    }
+
     /// The ticket of a job. A worker may acknowledge a job of its previous connection on this one, so the identifiers of each
     /// connection begin elsewhere.
     pub(super) fn job_ticket(&mut self, lease: Index) -> Ticket {
