@@ -83,9 +83,15 @@ impl JobContent {
         JOB_BYTES + (texts + self.value.len()) as u64
     }
 
-    /// Whose share of the queue it uses. A will has no principal any more, but its path identifies the device.
+    /// Whose share of the queue it uses. The principal of a will or a removal is no longer known, but the rules usually
+    /// confine a user to a branch such as `presence/ann`.
     pub(super) fn holder(&self) -> SmolStr {
-        if self.is_by_cluster { self.path.as_str().into() } else { self.principal.clone() }
+        if !self.is_by_cluster {
+            return self.principal.clone();
+        }
+        let path = self.path.as_str();
+        let branch = path.match_indices('/').nth(1).and_then(|(end, _)| path.get(..end));
+        branch.unwrap_or(path).into()
     }
 
     fn digest(&self) -> u64 {

@@ -20,8 +20,7 @@ use quorate_runtime::http_client;
 const OTHERS: u32 = 0o007;
 /// The shortest key that the Standard Webhooks specification allows.
 const KEY_BYTES_MIN: usize = 24;
-const FORM: &str =
-    r#"expected url = "…" and secrets = ["whsec_…"], and optionally ca, allow_http and [headers]; if the line looks right, retype its spaces and quotes"#;
+const FORM: &str = r#"expected url = "…" and secrets = ["whsec_…"], and optionally ca, allow_http and [headers]; if the line looks right, retype its spaces and quotes"#;
 
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]

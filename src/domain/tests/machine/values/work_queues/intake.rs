@@ -27,6 +27,14 @@ fn remove_jobs_branch() -> Command {
     Command::RemoveTopics(RemoveTopics { selector: "?jobs//".to_owned(), from: None })
 }
 
+impl Fixture {
+    fn publish_will(&mut self, at: &str, text: &str) {
+        self.send(ONE, Command::SetWill(SetWill::sample()));
+        let Command::PublishMessage(will) = message(at, text, &[]) else { panic!() };
+        self.send(ONE, Command::PublishMessage(PublishMessage { is_will: true, ..will }));
+    }
+}
+
 #[test]
 fn published_values_and_real_removals_become_jobs() {
     let mut fixture = with_queue(|it| it.removals = true);
@@ -66,9 +74,7 @@ fn a_full_queue_takes_the_job_of_a_small_publisher_and_a_will() {
     let mut fixture = with_queue(|it| it.max_jobs = 2);
     fixture.publish_jobs(&[("a", "1"), ("a", "2")]);
     assert_eq!(fixture.send(TWO, message("jobs/b", "small", &[])).0, Outcome::Done);
-    fixture.send(ONE, Command::SetWill(SetWill::sample()));
-    let Command::PublishMessage(will) = message("jobs/a", "will", &[]) else { panic!() };
-    fixture.send(ONE, Command::PublishMessage(PublishMessage { is_will: true, ..will }));
+    fixture.publish_will("jobs/a", "will");
     assert_eq!(fixture.job_texts(), ["1", "2", "small", "will"]);
 }
 
@@ -82,6 +88,24 @@ fn a_flood_drops_only_its_own_old_jobs() {
     fixture.publish_jobs(&[("a", "1"), ("a", "2"), ("a", "3"), ("a", "4")]);
     assert_eq!(fixture.job_texts(), ["other", "3", "4"]);
     assert_eq!(fixture.queue().totals().dropped, 2);
+}
+
+#[test]
+fn a_flood_of_wills_spares_the_wills_of_other_branches() {
+    for drop_oldest in [false, true] {
+        let mut fixture = with_queue(|it| {
+            it.max_jobs = 4;
+            it.drop_oldest = drop_oldest;
+        });
+        let flood = (0..30).map(|number| format!("jobs/greedy/{number}"));
+        let paths = ["jobs/ann".to_owned()].into_iter().chain(flood).chain(["jobs/bob".to_owned()]);
+        for at in paths {
+            fixture.publish_will(&at, &at);
+        }
+        let texts = fixture.job_texts();
+        assert_eq!(texts.len(), 5);
+        assert!(texts.first().unwrap() == "jobs/ann" && texts.last().unwrap() == "jobs/bob");
+    }
 }
 
 #[test]
