@@ -33,9 +33,9 @@ use quorate_gateway::session::open::by_client_id::{
     self, Arrival, Departure, Identified, Identity,
 };
 use quorate_gateway::session::open::precondition::{Candidate, Precondition};
-use quorate_gateway::session::open::waiting_login::WaitingLogin;
 use quorate_gateway::session::open::{ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
+use quorate_gateway::tcp::waiting_login::WaitingLogin;
 use quorate_gateway::tcp::{ABANDONED_AFTER, QUEUE_TIMEOUT};
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
 use quorate_protocol::handshake::{Credentials, Hello};

@@ -34,7 +34,8 @@ pub mod queues;
 pub mod read;
 pub mod server_message;
 pub mod topic;
-pub mod transaction;
+
+pub use command::transaction;
 
 pub use client_message::ClientMessage;
 pub use codec::{record, value_delta};

@@ -91,7 +91,10 @@ pub(crate) fn check_wire_commands(files: &BTreeMap<String, String>, report: Repo
         let Some((kind, row)) = line.trim().split_once(" = ") else { continue };
         let Some((command, _)) = row.split_once('(') else { continue };
         let Some((file, name)) = command.split_once("::") else { continue };
-        let rules = text_of(&format!("src/domain/apply/{file}.rs"));
+        let is_its_file = |path: &str| {
+            path.starts_with("src/domain/apply/") && path.ends_with(&format!("/{file}.rs"))
+        };
+        let rules = files.iter().find(|(path, _)| is_its_file(path)).map_or("", |it| it.1);
         let is_internal = rules.contains(&format!("impl InternalRules for {name} "))
             || rules.contains("const SENDER: Sender = Sender::Cluster;");
         if kind.parse::<u16>().is_err() || is_internal || NOT_ON_THE_WIRE.contains(&name) {

@@ -4,6 +4,7 @@ mod forwarded;
 mod proxy_protocol;
 mod refused_handshakes;
 mod tls;
+pub mod waiting_login;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

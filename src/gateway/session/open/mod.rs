@@ -7,7 +7,6 @@ pub mod handover;
 pub mod precondition;
 mod properties;
 mod rebalance;
-pub mod waiting_login;
 
 pub use rebalance::open_movable;
 

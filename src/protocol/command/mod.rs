@@ -3,11 +3,14 @@
 //! Encoded as `request u64 · CBOR`, so that a node can refuse a command that it cannot decode under its
 //! number. Texts are not checked here.
 
+pub mod transaction;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
+use self::transaction::WireStep;
 use super::DecodeError;
 use super::codec::cbor;
 use super::codec::later_values::Growing;
@@ -16,7 +19,6 @@ use super::read::remotes::WireRemote;
 use super::read::requests::HandlerPurpose;
 use super::read::session_trees::MappingRow;
 use super::topic::{ConstraintNode, WireSpecification, WireValue};
-use super::transaction::WireStep;
 use quorate_model::id::SessionId;
 use quorate_model::limits;
 use quorate_model::work_queue::{QueueAction, QueueOptions, Settlement};

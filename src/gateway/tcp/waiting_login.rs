@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::SetOnce;
 
-use super::ClientAddress;
-use super::precondition::Candidate;
 use crate::context::GatewayContext;
 use crate::context::admission::{ConnectionKind, ConnectionSlot};
 use crate::session::network_permits::login_key;
+use crate::session::open::ClientAddress;
+use crate::session::open::precondition::Candidate;
 use quorate_domain::security::entitlement::Entitlement;
 use quorate_protocol::handshake::Credentials;
 use quorate_runtime::entropy::HashMap;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use super::codec::cbor;
-use super::topic::{ConstraintNode, WireSpecification, WireValue};
+use crate::codec::cbor;
+use crate::topic::{ConstraintNode, WireSpecification, WireValue};
 use quorate_model::limits;
 
 /// One step of a transaction.
