@@ -31,7 +31,8 @@ class Scene:
             self.handled[(await worker.receive()).decode()] += 1
 
     async def handle(self, job: quorate.Job) -> None:
-        self.handled[job.value] += 1
+        # The values of MQTT publishers are binary.
+        self.handled[job.value.decode() if job.type == "binary" else job.value] += 1
 
     async def fill(self, name: str, lanes: int) -> None:
         numbers = itertools.count()
