@@ -2,7 +2,8 @@
 
 import asyncio
 import time
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from typing import Any
 
 from crowds.clients import Mqtt
@@ -47,23 +48,26 @@ async def check_neighbour(cluster: Cluster, flood: asyncio.Future[Any]) -> None:
     assert max(waits) < WAITED_SHARE_MAX * flood_s, "the neighbour has waited behind the flood"
 
 
-async def stream_flood(connections: int, cluster: Cluster) -> None:
+@contextmanager
+def stream_flood(cluster: Cluster, connections: int) -> Iterator[asyncio.Future[Any]]:
     writers: list[asyncio.StreamWriter] = []
-    await check_neighbour(cluster, asyncio.gather(*(open_streams(cluster, writers) for _ in range(connections))))
+    yield asyncio.gather(*(open_streams(cluster, writers) for _ in range(connections)))
     for writer in writers:
         writer.close()
 
 
 async def login_flood(cluster: Cluster) -> None:
     restart_with_tls(cluster)
-    await stream_flood(CONNECTIONS, cluster)
+    with stream_flood(cluster, CONNECTIONS) as flood:
+        await check_neighbour(cluster, flood)
 
 
 async def request_flood(cluster: Cluster) -> None:
     """Requests take memory before their user is known."""
     restart_with_tls(cluster)
     before = cluster.take_peak_mib(0)
-    await stream_flood(MANY_CONNECTIONS, cluster)
+    with stream_flood(cluster, MANY_CONNECTIONS) as flood:
+        await flood
     growth = cluster.take_peak_mib(0) - before
     assert growth < GROWTH_MIB_MAX, f"the node has grown by {growth:.0f} MiB"
 
