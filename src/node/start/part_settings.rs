@@ -144,6 +144,9 @@ pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
         // The gateway applies the limit itself, once it knows who a client is.
         connections_max: FairShare::above(settings.limits.connections.into()).capacity() as usize
             + UNKNOWN_CONNECTIONS,
+        files_max: rustix::process::getrlimit(rustix::process::Resource::Nofile)
+            .current
+            .map_or(usize::MAX, |files| files as usize),
         proxies: settings.client.proxies.clone(),
         trusted_proxies: quorate_transport::TrustedProxies {
             proxy_protocol: settings.client.proxy_protocol.clone(),

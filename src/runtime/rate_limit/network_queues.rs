@@ -75,6 +75,12 @@ impl<K: Copy + Eq + Hash> NetworkQueues<K> {
         self.lock().waiting
     }
 
+    /// The number of clients in the queue of this network.
+    #[must_use]
+    pub fn waiting_of(&self, network: K) -> usize {
+        self.lock().by_network.get(&network).map_or(0, |queue| queue.waiting)
+    }
+
     /// A place in the queue of this network; `None` if the queue is full.
     #[must_use]
     pub fn join(&self, network: K) -> Option<QueuePlace<K>> {

@@ -11,17 +11,20 @@ use super::address_limits::{AddressLimits, AddressState, Carrier, network_of};
 use super::client_verifier::{ClientCertificate, ClientVerifier};
 use super::proxies::{TrustedProxies, is_listed};
 use crate::profile::PACKET_BYTES_MAX;
+use quorate_model::limits::{ClientClass, Demand, FairShare};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::rate_limit::{NetworkQueues, QueuePlace};
 
-/// TCP connections of one address that wait until it has fewer unauthenticated ones. Nothing is read from them meanwhile.
-const QUEUED_PER_ADDRESS_MAX: usize = 4_096;
+/// An address with at most so many waiting TCP connections may use the reserve of the queues.
+const FEW_QUEUED: u64 = 512;
 
 /// Limits of an endpoint's incoming connections.
 #[derive(Debug, Clone)]
 pub struct EndpointLimits {
     /// Connections, half-open ones included; further ones are refused.
     pub connections_max: usize,
+    /// The limit of the process's open files. Waiting TCP connections take only a part of the free ones.
+    pub files_max: usize,
     /// Number of handshakes under way from which on an address must be validated (QUIC retry). Must be
     /// less than the layer above accepts at once, or forged addresses alone could fill it.
     pub unvalidated_max: usize,
@@ -43,6 +46,7 @@ impl Default for EndpointLimits {
     fn default() -> Self {
         Self {
             connections_max: 20_000,
+            files_max: usize::MAX,
             unvalidated_max: 64,
             unauthenticated_per_address_max: 128,
             proxies: Vec::new(),
@@ -57,6 +61,7 @@ impl Default for EndpointLimits {
 pub(crate) struct ConnectionLimits {
     pub(super) limits: EndpointLimits,
     pub(super) connections: AtomicUsize,
+    tcp_connections: AtomicUsize,
     pub(super) half_open: AtomicUsize,
     address_limits: Mutex<AddressLimits>,
     queues: NetworkQueues,
@@ -75,9 +80,10 @@ impl ConnectionLimits {
     pub(super) fn new(limits: EndpointLimits) -> Self {
         Self {
             connections: AtomicUsize::new(0),
+            tcp_connections: AtomicUsize::new(0),
             half_open: AtomicUsize::new(0),
             address_limits: Mutex::new(AddressLimits::new(limits.unauthenticated_per_address_max)),
-            queues: NetworkQueues::new(QUEUED_PER_ADDRESS_MAX),
+            queues: NetworkQueues::new(usize::MAX),
             limits,
             clock: Clock::system(),
             verifier: None,
@@ -130,17 +136,27 @@ impl ConnectionLimits {
 
     /// A place for a TCP connection in the queue of its address.
     pub(super) fn enqueue(self: &Arc<Self>, address: SocketAddr) -> Option<QueuedConnection> {
-        if !self.may_queue() {
+        let network = self.network(address);
+        if !self.may_queue(network) {
             return None;
         }
-        let permit = self.reserve(self.network(address), Carrier::Tcp)?;
+        let permit = self.reserve(network, Carrier::Tcp)?;
         Some(QueuedConnection { place: self.queues.join(permit.network)?, permit })
     }
 
-    /// The queues take at most half of the connections that are left, so that other addresses find room.
-    fn may_queue(&self) -> bool {
-        let open = self.connections.load(Ordering::Relaxed);
-        self.queues.waiting() < self.limits.connections_max.saturating_sub(open)
+    /// Addresses share half of the node's room for further connections. The users of one address cannot be distinguished yet, so
+    /// a lower limit for the address would refuse the neighbours of a fleet.
+    fn may_queue(&self, network: Option<IpAddr>) -> bool {
+        let left =
+            |most: usize, open: &AtomicUsize| most.saturating_sub(open.load(Ordering::Relaxed));
+        let free = left(self.limits.connections_max, &self.connections)
+            .min(left(self.limits.files_max, &self.tcp_connections));
+        let [total, own] =
+            [self.queues.waiting(), self.queues.waiting_of(network)].map(|it| it as u64);
+        let room = total.saturating_add(free as u64);
+        FairShare::new(room / 2, room / 2)
+            .with_unit(FEW_QUEUED)
+            .admits(ClientClass::EndUser, Demand { total: total + 1, own: own + 1 })
     }
 
     /// One of the endpoint's connections, which does not count for its address yet.
@@ -150,6 +166,7 @@ impl ConnectionLimits {
         carrier: Carrier,
     ) -> Option<ConnectionPermit> {
         let taken = self.connections.fetch_add(1, Ordering::Relaxed);
+        self.tcp_connections.fetch_add((carrier == Carrier::Tcp).into(), Ordering::Relaxed);
         let permit = ConnectionPermit {
             connection_limits: Arc::clone(self),
             half_open: false,
@@ -213,7 +230,7 @@ impl ConnectionPermit {
             return true;
         };
         if limits.queues.has_waiting(Some(network)) || !self.try_count_for(network) {
-            let place = limits.may_queue().then(|| limits.queues.join(Some(network)));
+            let place = limits.may_queue(Some(network)).then(|| limits.queues.join(Some(network)));
             let Some(place) = place.flatten() else { return false };
             place.take(|| self.try_count_for(network).then_some(())).await;
         }
@@ -295,7 +312,9 @@ impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.handshake_done();
         self.authenticated();
-        self.connection_limits.connections.fetch_sub(1, Ordering::Relaxed);
+        let limits = &self.connection_limits;
+        limits.connections.fetch_sub(1, Ordering::Relaxed);
+        limits.tcp_connections.fetch_sub((self.carrier == Carrier::Tcp).into(), Ordering::Relaxed);
     }
 }
 
@@ -389,11 +408,17 @@ mod tests {
 
     #[test]
     fn queued_connections_leave_room_for_other_addresses() {
-        let limits = Arc::new(ConnectionLimits::default());
-        let address = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
-        let queue = |host| std::iter::from_fn(|| limits.enqueue(address(host))).collect::<Vec<_>>();
-        let queued = [1, 2, 3, 4].map(queue);
-        assert_eq!(queued.each_ref().map(Vec::len), [4_096, 4_096, 1_808, 0]);
-        assert!(limits.tcp_permit(address(5)).is_some());
+        for (files_max, first, all) in [(usize::MAX, 10_000, 15_000), (8_000, 4_000, 6_000)] {
+            let limits = EndpointLimits { files_max, ..EndpointLimits::default() };
+            let limits = Arc::new(ConnectionLimits::new(limits));
+            let address = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
+            let queue =
+                |host| std::iter::from_fn(|| limits.enqueue(address(host))).collect::<Vec<_>>();
+            let queued: Vec<_> = (1..100).map(queue).collect();
+            let lengths: Vec<_> = queued.iter().map(Vec::len).collect();
+            assert_eq!(lengths[..4], [first, 512, 512, 512]);
+            assert_eq!(lengths.iter().sum::<usize>(), all);
+            assert!(limits.tcp_permit(address(100)).is_some());
+        }
     }
 }
