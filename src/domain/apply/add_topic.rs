@@ -123,8 +123,9 @@ pub(super) fn add(
     let (id, session) = (info.id, context.origin.session);
     if let Some(policy) = policy {
         // Older members remove all that a policy names.
-        let is_recorded = policy.target().is_some() && context.feature_level >= FeatureLevel::VIEWS;
-        let author = sessions.get(session).filter(|_| is_recorded);
+        let since =
+            if policy.target().is_some() { FeatureLevel::VIEWS } else { FeatureLevel::WORK_QUEUES };
+        let author = sessions.get(session).filter(|_| context.feature_level >= since);
         let record =
             pass::first_record(&policy, session, author, context.index, context.log_time_ms);
         topics.removals_mut().insert(id, record);

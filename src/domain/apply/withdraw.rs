@@ -116,6 +116,9 @@ pub(crate) fn withdraw_wills_of_ended(
                 {
                     sessions.take_due_will(ended.session, &will, u64::MAX);
                 }
+                if configuration.feature_level() >= FeatureLevel::WORK_QUEUES {
+                    sessions.record_will_principal(ended.session, &ended.profile.principal);
+                }
             }
             _ => {}
         }

@@ -89,7 +89,7 @@ pub(crate) fn first_record(
 ) -> RemovalRecord {
     let author = author.map(|author| PolicyAuthor {
         principal: author.principal().to_owned(),
-        roles: author.roles().to_vec(),
+        roles: policy.target().map_or_else(Vec::new, |_| author.roles().to_vec()),
     });
     RemovalRecord {
         added_ms: log_time_ms,

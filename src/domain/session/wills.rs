@@ -18,6 +18,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use smol_str::SmolStr;
 
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::SessionId;
@@ -75,6 +76,8 @@ pub struct WillTable {
     /// All of them by path, with whether they need their topic.
     by_path: OrdSet<(TopicPath, bool, SessionId)>,
     marks: OrdMap<SessionId, WillMark>,
+    /// The principals of the sessions that have ended.
+    principals: OrdMap<SessionId, SmolStr>,
     sum: ItemSum,
 }
 
@@ -169,6 +172,10 @@ impl WillMark {
     }
 }
 
+fn principal_item(session: SessionId, principal: &str) -> u64 {
+    item(ItemKind::Will, [session.0, u64::MAX, digest(principal.as_bytes()), 0])
+}
+
 impl WillTable {
     /// The will of a session.
     #[must_use]
@@ -248,6 +255,26 @@ impl WillTable {
         }
     }
 
+    /// The principal of an ended session whose will has not been published yet.
+    pub(crate) fn principal(&self, session: SessionId) -> Option<&str> {
+        self.principals.get(&session).map(SmolStr::as_str)
+    }
+
+    /// All such principals, by session.
+    pub(crate) fn principals(&self) -> impl Iterator<Item = (SessionId, &str)> {
+        self.principals.iter().map(|(session, principal)| (*session, principal.as_str()))
+    }
+
+    /// Returns `false` if the session has no will, or its principal is recorded already.
+    pub(super) fn record_principal(&mut self, session: SessionId, principal: &str) -> bool {
+        let is_new = self.wills.contains_key(&session) && !self.principals.contains_key(&session);
+        if is_new {
+            self.sum.add(principal_item(session, principal));
+            self.principals.insert(session, principal.into());
+        }
+        is_new
+    }
+
     /// Replaces the will of a session; none deletes it.
     pub(super) fn set(&mut self, session: SessionId, will: Option<PendingWill>) {
         if let Some(former) = self.wills.remove(&session) {
@@ -256,6 +283,9 @@ impl WillTable {
             former.at_once(session).map(|place| self.at_once.remove(&place));
             self.by_path.remove(&former.by_path(session));
             self.set_mark(session, None);
+            if let Some(principal) = self.principals.remove(&session) {
+                self.sum.remove(principal_item(session, &principal));
+            }
         }
         if let Some(will) = will {
             self.sum.add(will.item(session));
@@ -287,7 +317,11 @@ impl WillTable {
         match due.iter().eq(self.by_due.iter())
             && at_once == self.at_once
             && by_path == self.by_path
-            && self.marks.keys().all(|session| self.wills.contains_key(session))
+            && self
+                .marks
+                .keys()
+                .chain(self.principals.keys())
+                .all(|session| self.wills.contains_key(session))
         {
             true => Ok(()),
             false => Err("the order of wills is not that of the wills"),
@@ -303,6 +337,7 @@ impl WillTable {
     pub(super) fn recomputed_hash(&self) -> u64 {
         let wills = self.iter().map(|(session, will)| will.item(session));
         let marks = self.marks().map(|(session, mark)| mark.item(session));
-        wills.chain(marks).collect::<ItemSum>().value()
+        let principals = self.principals().map(|(session, it)| principal_item(session, it));
+        wills.chain(marks).chain(principals).collect::<ItemSum>().value()
     }
 }

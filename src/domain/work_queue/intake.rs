@@ -43,9 +43,9 @@ impl Queue {
     /// The old jobs that make room for a new job. A publisher who has jobs loses these, so that no flood displaces the jobs of others.
     fn oldest_for(&self, new: &JobContent, exceeded: Limit) -> Option<Vec<Position>> {
         let pool = self.pool(new.is_by_cluster);
-        let is_newcomer = pool.usage_of(&new.holder()).jobs == 0
+        let is_newcomer = pool.usage_of(&new.principal).jobs == 0
             && (exceeded == Limit::QueueJobs || new.bytes() <= SMALL_BYTES);
-        let own = pool.jobs_of(new.holder()).filter_map(|it| self.job(it));
+        let own = pool.jobs_of(new.principal.clone()).filter_map(|it| self.job(it));
         let candidates = own.chain(self.jobs().take_while(|_| is_newcomer)).take(EXAMINED_MAX);
         let mut missing_bytes = if exceeded == Limit::QueueJobs { 1 } else { new.bytes() };
         let mut chosen = Vec::new();
@@ -127,7 +127,7 @@ impl QueueTable {
         {
             growth = Usage { jobs: 0, bytes: growth.bytes.saturating_sub(former.content.bytes()) };
         }
-        let usage_in = |queue: &Queue| queue.pool(new.is_by_cluster).usage_of(&new.holder());
+        let usage_in = |queue: &Queue| queue.pool(new.is_by_cluster).usage_of(&new.principal);
         let check = |limit: Limit, most: u64, total: u64, own: &dyn Fn() -> u64| {
             let (more, unit) = if limit == Limit::QueueJobs {
                 (growth.jobs, 1)

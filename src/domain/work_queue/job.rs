@@ -25,7 +25,7 @@ pub struct JobContent {
     pub value: TypedValue,
     pub is_removal: bool,
     pub headers: Headers,
-    /// Empty for an anonymous publisher and for the cluster.
+    /// Who has published the value, or has set the will or the removal policy. It is empty for an anonymous client.
     pub principal: SmolStr,
     /// The wall time of its command.
     pub published_ms: u64,
@@ -81,17 +81,6 @@ impl JobContent {
     pub fn bytes(&self) -> u64 {
         let texts = self.path.as_str().len() + self.principal.len() + self.headers.as_bytes().len();
         JOB_BYTES + (texts + self.value.len()) as u64
-    }
-
-    /// Whose share of the queue it uses. The principal of a will or a removal is no longer known, but the rules usually
-    /// confine a user to a branch such as `presence/ann`.
-    pub(super) fn holder(&self) -> SmolStr {
-        if !self.is_by_cluster {
-            return self.principal.clone();
-        }
-        let path = self.path.as_str();
-        let branch = path.match_indices('/').nth(1).and_then(|(end, _)| path.get(..end));
-        branch.unwrap_or(path).into()
     }
 
     fn digest(&self) -> u64 {

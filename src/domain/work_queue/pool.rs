@@ -33,7 +33,7 @@ impl Pool {
     }
 
     pub(super) fn add(&mut self, job: &JobContent) {
-        let holder = job.holder();
+        let holder = job.principal.clone();
         for usage in [&mut self.total, self.by_holder.entry(holder.clone()).or_default()] {
             usage.jobs += 1;
             usage.bytes += job.bytes();
@@ -42,7 +42,7 @@ impl Pool {
     }
 
     pub(super) fn remove(&mut self, job: &JobContent) {
-        let holder = job.holder();
+        let holder = job.principal.clone();
         let Some(own) = self.by_holder.get_mut(&holder) else { return };
         for usage in [&mut self.total, own] {
             usage.jobs -= 1;

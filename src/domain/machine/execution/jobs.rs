@@ -3,6 +3,8 @@
 //! As with the state limit, a command that may not fit is applied beside a clone of the state, which takes its place again if a
 //! queue refuses a job.
 
+use std::collections::BTreeMap;
+
 use smol_str::SmolStr;
 
 use crate::command::Command;
@@ -11,7 +13,7 @@ use crate::command::target::Target;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::{Effect, Event};
 use crate::hash::{ItemKind, item};
-use crate::id::SessionId;
+use crate::id::{SessionId, TopicId};
 use crate::limits::{ClientClass, HEADERS_BYTES_MAX, Limit, PATH_BYTES_MAX, PRINCIPAL_BYTES_MAX};
 use crate::machine::Machine;
 use crate::machine::budget::stream_of;
@@ -28,6 +30,12 @@ const EMPTY_JOB_BYTES_MAX: u64 =
 
 /// A refusal, and the path that has caused it.
 type Refusal = (Rejection, TopicPath);
+
+/// The principals for whom the jobs of one command count.
+enum Authors {
+    One(SmolStr),
+    ByTopic(BTreeMap<TopicId, SmolStr>),
+}
 
 impl Machine {
     /// Applies a command of `command_bytes`, unless it exceeds a limit or a queue refuses one of its jobs.
@@ -62,7 +70,7 @@ impl Machine {
         let may_be_refused =
             !is_by_cluster && self.may_refuse_jobs(&command, command_bytes, room_bytes, context);
         let before = may_be_refused.then(|| self.clone());
-        let stream = stream_of(&command);
+        let (stream, authors) = (stream_of(&command), self.authors_of(&command, context));
         let steps =
             if let Command::Transact(it) = &command { it.steps().to_vec() } else { Vec::new() };
 
@@ -81,7 +89,7 @@ impl Machine {
         let added = effects
             .own()
             .iter()
-            .try_for_each(|event| self.add_job(event, is_by_cluster, publisher, context));
+            .try_for_each(|event| self.add_job(event, &authors, is_by_cluster, publisher, context));
         let (Err((reason, path)), Some(before)) = (added, before) else { return Ok(outcome) };
 
         *self = before;
@@ -91,6 +99,25 @@ impl Machine {
         }
         let step = numbered(&steps).find(|(_, step)| step.path == path);
         step.map(|(step, _)| Outcome::StepRejected { step, reason }).ok_or(reason)
+    }
+
+    /// The cluster acts for the client that has set a will or a policy, or whose message has added a topic. The command deletes
+    /// these records, so they are read before it is applied.
+    fn authors_of(&self, command: &Command, context: &Context) -> Authors {
+        let principal = match command {
+            Command::PublishWill(it) => (self.sessions.wills().principal(it.session))
+                .unwrap_or_else(|| self.sessions.principal(it.session)),
+            Command::RemoveByPolicy(it) => (self.topics.removals().get(it.topic))
+                .and_then(|record| record.author.as_deref())
+                .map_or("", |author| &author.principal),
+            Command::RemoveSpentTopics(it) => {
+                let with_author =
+                    |id: &TopicId| Some((*id, self.topics.of_messages().principal_of(*id)?.into()));
+                return Authors::ByTopic(it.topics.iter().filter_map(with_author).collect());
+            }
+            _ => self.sessions.principal(context.origin.session),
+        };
+        Authors::One(principal.into())
     }
 
     /// Jobs take only a part of the memory that topics and sessions leave, so that a full queue stops no other write. A full state
@@ -142,6 +169,7 @@ impl Machine {
     fn add_job(
         &mut self,
         event: &Event,
+        authors: &Authors,
         is_by_cluster: bool,
         publisher: Publisher,
         context: &Context,
@@ -170,7 +198,12 @@ impl Machine {
             },
             is_removal: published.is_none(),
             headers: published.map(|it| it.1.clone()).unwrap_or_default(),
-            principal: self.sessions.principal(context.origin.session).into(),
+            principal: match authors {
+                Authors::One(principal) => principal.clone(),
+                Authors::ByTopic(principals) => {
+                    principals.get(&topic.id).cloned().unwrap_or_default()
+                }
+            },
             published_ms: context.wall_time_ms,
             origin: identity.map_or(0, |it| item(ItemKind::Job, [it.cluster.0, it.lineage.0])),
             is_by_cluster,

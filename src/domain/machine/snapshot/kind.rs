@@ -56,6 +56,7 @@
 //! 45 will mark session u64 · its newest request u64 + 1 if the will is overtaken, or 0 if it is stranded, from feature level 7 on
 //! 46 ended     text principal · a shared subscription of an ended session, as in 37, from feature level 7 on
 //! 47 overflow  session u64 · entry u64, up to which the queue may lack its messages, from feature level 8 on
+//! 48 will of   session u64 · text principal of that ended session, from feature level 8 on
 //! 50 key set   changed at u64 · text issuer · text url · text keys, from feature level 7 on
 //! 51 revoked   before u64 · entry u64 · blocked u8 · text principal, from feature level 7 on
 //! 52 console   until u64 · text hash of a token · text principal, from feature level 7 on
@@ -108,6 +109,7 @@ pub(super) const QUEUED: u8 = 42;
 pub(super) const WILL_MARK: u8 = 45;
 pub(super) const ENDED_MEMBER: u8 = 46;
 pub(super) const OVERFLOW: u8 = 47;
+pub(super) const WILL_PRINCIPAL: u8 = 48;
 pub(super) const KEY_SET: u8 = 50;
 pub(super) const REVOCATION: u8 = 51;
 pub(super) const CONSOLE_TOKEN: u8 = 52;

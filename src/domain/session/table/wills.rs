@@ -77,6 +77,11 @@ impl SessionTable {
         }
     }
 
+    /// Keeps the principal of an ended session with its will. Returns `false` if there is no such will without a principal.
+    pub(crate) fn record_will_principal(&mut self, id: SessionId, principal: &str) -> bool {
+        self.get(id).is_none() && self.wills.record_principal(id, principal)
+    }
+
     /// Adds a mark of a snapshot; false if the session has no will, or a mark already.
     pub(crate) fn restore_will_mark(&mut self, id: SessionId, mark: WillMark) -> bool {
         let is_legal = self.wills.get(id).is_some() && self.wills.mark(id).is_none();

@@ -25,7 +25,8 @@ pub struct RemovalRecord {
     pub sessions: OrdSet<SessionId>,
     /// The place of the condition `no updates`, if the policy has it.
     pub about_updates: Option<usize>,
-    /// Of a policy that removes other topics: whose permissions limit that. Older members have recorded none.
+    /// Whose permissions limit the removal of other topics, and for whom the jobs of its removals count. Older members have
+    /// recorded none.
     pub author: Option<Arc<PolicyAuthor>>,
 }
 
@@ -34,7 +35,7 @@ pub struct RemovalRecord {
 pub struct PolicyAuthor {
     /// Empty is anonymous.
     pub principal: String,
-    /// What they may do is looked up when the policy removes topics.
+    /// What they may do is looked up when the policy removes topics. A policy for only its own topic needs none.
     pub roles: Vec<String>,
 }
 
@@ -121,7 +122,7 @@ impl RemovalTable {
 
     /// Estimated memory of the records beyond the fixed limit of earlier feature levels, whose logs replay without this count.
     pub(super) fn bytes(&self) -> usize {
-        const RECORD_BYTES: usize = 256;
+        const RECORD_BYTES: usize = 384;
         self.len().saturating_sub(limits::REMOVAL_POLICIES_MAX) * RECORD_BYTES
     }
 

@@ -152,6 +152,7 @@ impl Reader {
             kind::PASSING => self.passing(body),
             kind::UNUSED => self.unused(body),
             kind::OVERFLOW => self.overflow(body),
+            kind::WILL_PRINCIPAL => self.will_principal(body),
             kind::MESSAGING => self.messaging(body),
             kind::SUBSCRIPTION => self.subscription(body),
             kind::ENDED_MEMBER => self.ended_member(body),
@@ -222,7 +223,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         // A security store ends with a revision.
         kind::AUDIT | kind::END if matches!(after, kind::SECURITY | kind::RULE) => return false,
         kind::AUDIT => (WITH_SECURITY, kind::HEAD..=kind),
-        kind::WILL_MARK..=kind::OVERFLOW => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::WILL_MARK..=kind::WILL_PRINCIPAL => (WITH_VIEWS, kind::HEAD..=kind),
         kind::KEY_SET..=kind::LOGOUT => (WITH_VIEWS, kind::HEAD..=kind),
         kind::HANDLER
         | kind::VIEWS

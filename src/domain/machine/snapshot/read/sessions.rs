@@ -175,6 +175,14 @@ impl Reader {
         }
     }
 
+    pub(super) fn will_principal(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let (session, principal) = (SessionId(body.u64()?), body.text()?);
+        match self.machine.sessions.record_will_principal(session, &principal) {
+            true => Ok(()),
+            false => Err(body.illegal("session")),
+        }
+    }
+
     pub(super) fn will(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let session = SessionId(body.u64()?);
         let (due_ms, delay_ms) = (body.u64()?.checked_sub(1), body.u64()?);

@@ -210,6 +210,11 @@ pub(super) fn put_will(record: &mut BytesMut, session: SessionId, pending: &Pend
     record.put_slice(will.value.bytes.as_deref().unwrap_or_default());
 }
 
+pub(super) fn put_will_principal(record: &mut BytesMut, session: SessionId, principal: &str) {
+    record.put_u64_le(session.0);
+    put_text(record, principal);
+}
+
 pub(super) fn put_messaging(record: &mut BytesMut, session: SessionId, messaging: &Messaging) {
     record.put_u64_le(session.0);
     record.put_slice(&messaging.receipts().to_bytes());

@@ -75,6 +75,7 @@ pub(super) enum Item<'a> {
     Queue(&'a Queue),
     Queued(&'a QueuedMessage),
     WillMark(SessionId, WillMark),
+    WillPrincipal(SessionId, &'a str),
     Overflow(SessionId, u64),
     EndedMember(EndedMember),
     KeySet(&'a str, &'a KeySet),
@@ -129,6 +130,7 @@ impl Item<'_> {
             Self::Queued(_) => kind::QUEUED,
             Self::WillMark(..) => kind::WILL_MARK,
             Self::Overflow(..) => kind::OVERFLOW,
+            Self::WillPrincipal(..) => kind::WILL_PRINCIPAL,
             Self::EndedMember(_) => kind::ENDED_MEMBER,
             Self::KeySet(..) => kind::KEY_SET,
             Self::Revocation(..) => kind::REVOCATION,
@@ -215,6 +217,9 @@ impl Item<'_> {
             Self::WillMark(session, mark) => {
                 record.put_u64_le(session.0);
                 record.put_u64_le(mark.word());
+            }
+            Self::WillPrincipal(session, principal) => {
+                body::put_will_principal(record, *session, principal)
             }
             Self::Overflow(session, entry) => {
                 record.put_u64_le(session.0);

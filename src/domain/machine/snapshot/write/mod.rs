@@ -64,6 +64,9 @@ impl<'a> Records<'a> {
             .chain(machine.sessions().wills().marks().map(|(id, mark)| Item::WillMark(id, mark)))
             .chain(machine.sessions().ended_members().map(Item::EndedMember))
             .chain(overflow_items(machine))
+            .chain(
+                machine.sessions().wills().principals().map(|(id, it)| Item::WillPrincipal(id, it)),
+            )
             .chain(login_items(configuration.security()))
             .chain(configuration.backup().map(Item::Backup))
             .chain(machine.keys.iter().map(Item::KeyedAnswer))

@@ -91,24 +91,6 @@ fn a_flood_drops_only_its_own_old_jobs() {
 }
 
 #[test]
-fn a_flood_of_wills_spares_the_wills_of_other_branches() {
-    for drop_oldest in [false, true] {
-        let mut fixture = with_queue(|it| {
-            it.max_jobs = 4;
-            it.drop_oldest = drop_oldest;
-        });
-        let flood = (0..30).map(|number| format!("jobs/greedy/{number}"));
-        let paths = ["jobs/ann".to_owned()].into_iter().chain(flood).chain(["jobs/bob".to_owned()]);
-        for at in paths {
-            fixture.publish_will(&at, &at);
-        }
-        let texts = fixture.job_texts();
-        assert_eq!(texts.len(), 5);
-        assert!(texts.first().unwrap() == "jobs/ann" && texts.last().unwrap() == "jobs/bob");
-    }
-}
-
-#[test]
 fn jobs_leave_room_in_the_state_for_topics_and_sessions() {
     let mut fixture = with_queue(|_| ());
     let node = fixture.machine.configuration().members().named("n1").unwrap().0;

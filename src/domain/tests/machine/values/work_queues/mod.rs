@@ -1,5 +1,6 @@
 //! Work queues. The fixture checks the invariants of all queues after each command.
 
+mod authors;
 mod intake;
 mod leases;
 
