@@ -384,9 +384,7 @@ async fn open_session(
         let turn = context.permits.handshakes.take_in_turn(client, key, QUEUE_TIMEOUT);
         let permit = waiting.await_turn(turn).await;
         deadline += context.clock.since(since);
-        let permit = permit.ok_or_else(|| {
-            OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
-        })?;
+        let permit = permit.ok_or_else(|| context.permits.handshakes.refusal())?;
         let opened =
             by_client_id::open(context, client, hello, identity, check, front, deadline).await;
         let may_retry = matches!(opened, Err(OpenRefused { code: ErrorCode::ClientIdBusy, .. }))

@@ -226,9 +226,7 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
             () = left => None,
             permit = gateway.permits.handshakes.take_for_request(client, key, timeout) => permit,
         };
-        let _permit = permit.ok_or_else(|| {
-            OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
-        })?;
+        let _permit = permit.ok_or_else(|| gateway.permits.handshakes.refusal())?;
         let front = Front { kind, encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
         open(front, gateway.clock.now() + timeout).await
     };

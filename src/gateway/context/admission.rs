@@ -288,6 +288,12 @@ impl Admission {
 }
 
 impl ConnectionSlot {
+    /// The principal for which the connection counts.
+    #[must_use]
+    pub fn holder(&self) -> Holder {
+        Holder { class: self.class, principal: Arc::clone(&self.principal) }
+    }
+
     /// Records how a connection without a session is ended if it has to give way.
     pub fn ends_by(&self, context: &GatewayContext, end: impl Fn() + Send + Sync + 'static) {
         self.ends_through(&context.buffers.account(Arc::clone(&self.principal), self.class, end));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_domain::limits::Limit;
 use quorate_runtime::config::settings::{LimitSettings, MqttSettings};
 
 /// Limits for the clients of one node.
@@ -48,7 +49,7 @@ impl Default for GatewayLimits {
             configured: LimitSettings::default(),
             mqtt: MqttSettings::default(),
             rebalance: true,
-            handshakes_max: 1_024,
+            handshakes_max: Limit::Logins.fixed(),
             handshake_timeout: Duration::from_secs(10),
             head_timeout: Duration::from_secs(20),
             body_timeout: Duration::from_secs(60),
@@ -61,7 +62,7 @@ impl Default for GatewayLimits {
 }
 
 /// Reads of one session that may be unanswered.
-pub const READS_MAX: usize = quorate_domain::limits::Limit::SessionReads.fixed();
+pub const READS_MAX: usize = Limit::SessionReads.fixed();
 /// Fetches of one session that are evaluated, or whose rows wait to be sent; further ones wait.
 pub(crate) const FETCHES_UNSENT_MAX: usize = 4;
 /// The longest that a request to another client may take.

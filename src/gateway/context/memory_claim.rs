@@ -25,6 +25,12 @@ impl MemoryClaim {
         Self { context: Arc::clone(context), holder, bytes: 0 }
     }
 
+    /// Who is charged.
+    #[must_use]
+    pub fn holder(&self) -> &Holder {
+        &self.holder
+    }
+
     /// Sets the size of the claim.
     ///
     /// # Errors

@@ -83,9 +83,7 @@ pub(crate) async fn open(
     // Taken only now, so that a client which sends nothing has none.
     let permit = context.permits.handshakes.take_in_turn(&client, key, HELLO_PATIENCE).await;
     let refusal = match first {
-        Ok(_) if permit.is_none() => {
-            OpenRefused::new(ErrorCode::Overloaded, "too many handshakes are under way")
-        }
+        Ok(_) if permit.is_none() => context.permits.handshakes.refusal(),
         Ok(FirstMessage::Hello(hello)) => {
             let encoding = encoding_for(hello.features.unwrap_or_default());
             let front = Front {

@@ -10,8 +10,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::permits::counted;
 use crate::session::credentials::password_gate::UNGUESSABLE_BYTES;
 use crate::session::open::ClientAddress;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::limits::Limit;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
 use quorate_runtime::entropy::{HashMap, Keyed};
 use quorate_runtime::rate_limit::NetworkQueues;
@@ -117,6 +121,13 @@ impl NetworkPermits {
             async { Some((place.turn().await, self.take_in_turn(client, key, patience).await?)) };
         let permits = tokio::time::timeout(patience, waiting).await.ok()??;
         Some((permits, place))
+    }
+
+    /// The answer to a client that has found no permit in time.
+    #[must_use]
+    pub fn refusal(&self) -> OpenRefused {
+        let exceeded = counted(Limit::Logins.at(self.max as u64));
+        OpenRefused::new(ErrorCode::Overloaded, exceeded.to_string())
     }
 
     pub(crate) fn digest(&self, client: &ClientAddress, key: impl Hash) -> u64 {

@@ -137,6 +137,10 @@ limits! {
         "large bodies at a time", "wait for the earlier responses";
     HttpSessions = "http_sessions", Item("node"), Fixed(1_024),
         "HTTP clients that are logging in or are busy backends", "retry later";
+    Logins = "logins", Item("node"), Fixed(1_024),
+        "logins in progress (about a ninth of them from one address)", "retry later";
+    PasswordChecks = "password_checks", Item("address"), Fixed(256),
+        "waiting password checks", "retry later, or log in with tokens";
     HttpRequestRate = "http_request_rate", Principal, Fixed(2_000),
         "HTTP requests a second to one node", "send many values in one request";
     TicketRate = "ticket_rate", Principal, Fixed(8),

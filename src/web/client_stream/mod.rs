@@ -2,7 +2,9 @@
 
 pub(crate) mod idle;
 pub(crate) mod request_memory;
+pub(crate) mod stream_table;
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -15,12 +17,13 @@ use tokio::time::Instant;
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
-use quorate_domain::limits::Limit;
+use quorate_domain::limits::{ClientClass, Limit};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::admission::{ConnectionKind, ConnectionSlot};
 use quorate_gateway::tcp::REFUSED_PAUSE;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::Holder;
 use quorate_runtime::supervisor::Placement;
 use quorate_transport::ConnectionPermit;
 
@@ -112,6 +115,15 @@ impl ClientConnection {
         Ok(())
     }
 
+    /// Who is charged for memory that no login of a request accounts for: the principal of the connection, or else the address.
+    fn holder(&self, client: IpAddr) -> Holder {
+        self.slot.get().map_or_else(|| address_holder(client), ConnectionSlot::holder)
+    }
+
+    fn give_way(&self) {
+        self.gives_way.notify_one();
+    }
+
     /// Completes when the node needs the memory of the connection.
     pub(super) async fn gives_way(&self) {
         self.gives_way.notified().await;
@@ -192,6 +204,11 @@ impl ClientConnection {
             tokio::time::sleep(IDLE_TIMEOUT).await;
         }
     }
+}
+
+/// No principal has a name that begins with a zero byte.
+fn address_holder(client: IpAddr) -> Holder {
+    Holder { class: ClientClass::EndUser, principal: format!("\0{client}").into() }
 }
 
 /// The watcher of a client's stream. It holds the connection's permit.

@@ -266,9 +266,7 @@ async fn check(
     let patience = gateway.limits.handshake_timeout;
     let permit =
         gateway.permits.handshakes.take_in_turn(client, login_key(credentials), patience).await;
-    let permit = permit.ok_or_else(|| {
-        Problem::new(ErrorCode::Overloaded, "too many logins and handshakes are in progress")
-    })?;
+    let permit = permit.ok_or_else(|| gateway.permits.handshakes.refusal())?;
     let (web, from, credentials) = (Arc::clone(context), client.clone(), credentials.clone());
     let checking = async move {
         let shown = Box::pin(authenticate(&web.gateway, &from, &credentials)).await;

@@ -46,8 +46,7 @@ pub(super) async fn open(
     // Taken only now, so that a client which sends nothing has none.
     let Some(_permit) = context.permits.handshakes.take_in_turn(client, key, HELLO_PATIENCE).await
     else {
-        let text = "too many handshakes are in progress";
-        return Err(OpenRefused::new(ErrorCode::Overloaded, text));
+        return Err(context.permits.handshakes.refusal());
     };
     let (mut user, mut redeemed) = (None, None);
     if let Some(ticket) = ticket {

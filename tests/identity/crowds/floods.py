@@ -1,19 +1,21 @@
 """One end user starts thousands of logins, and a neighbour at the same address logs in meanwhile."""
 
 import asyncio
+import socket
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import Any
 
 from crowds.clients import Mqtt
-from crowds.http2 import GROWTH_MIB_MAX, HEADERS, WIDE_WINDOW, restart_with_tls, send_requests
+from crowds.http2 import CLOSED, GROWTH_MIB_MAX, HEADERS, WIDE_WINDOW, restart_with_tls, send_requests
 from crowds.nodes import Checks, Cluster
 from crowds.shares import SMALL_NODE
 
 # Together they are more than the 4,096 logins that may wait for one address.
 CONNECTIONS, STREAMS = 60, 100
 MANY_CONNECTIONS = 200
+BURST = 5_000
 # They are more than the 512 unauthenticated connections of one address.
 CLONES, CLONES_S = 600, 8
 # In a common queue, the neighbour would wait for most of the flood. A share does not depend on the machine's speed.
@@ -26,10 +28,11 @@ async def open_streams(cluster: Cluster, writers: list[asyncio.StreamWriter]) ->
     reader, writer = await send_requests(cluster, "/v1/events?select=news", token, WIDE_WINDOW)
     writers.append(writer)
     answered = 0
-    while answered < STREAMS:
-        head = await reader.readexactly(9)
-        await reader.readexactly(int.from_bytes(head[:3]))
-        answered += head[3] == HEADERS
+    with suppress(*CLOSED):
+        while answered < STREAMS:
+            head = await reader.readexactly(9)
+            await reader.readexactly(int.from_bytes(head[:3]))
+            answered += head[3] == HEADERS
 
 
 async def check_neighbour(cluster: Cluster, flood: asyncio.Future[Any]) -> None:
@@ -81,7 +84,18 @@ async def cloned_devices(cluster: Cluster) -> None:
         clone.close()
 
 
+async def connection_burst(cluster: Cluster) -> None:
+    """Thousands of connections from the neighbour's address have not sent their login yet."""
+    neighbour = Mqtt(cluster, "ann")
+    cluster.secret("ann")
+    with ExitStack() as burst, closing(neighbour):
+        for _ in range(BURST):
+            burst.enter_context(socket.create_connection(("127.0.0.1", cluster.port("mqtt_listen", 0))))
+        await neighbour.log_in()
+
+
 CHECKS: Checks = {
+    "connection_burst": (connection_burst, {}),
     "login_flood": (login_flood, {}),
     "request_flood": (request_flood, SMALL_NODE),
     "cloned_devices": (cloned_devices, {}),

@@ -4,6 +4,7 @@ import asyncio
 import base64
 import ssl
 from collections import Counter, defaultdict
+from contextlib import suppress
 
 from crowds.clients import Mqtt
 from crowds.nodes import Checks, Cluster
@@ -15,6 +16,9 @@ WIDE_WINDOW = 1 << 24
 CONSOLE_FILES = 30
 LARGE_BYTES = 130_000
 STREAMS, CONNECTIONS, SESSIONS = 120, 30, 600
+# The rows of so few requests are part of the cost of a connection.
+FEW_STREAMS = 12
+CLOSED = (asyncio.IncompleteReadError, ConnectionError)
 # The node has 64 MiB for connections. Without a limit, these responses take three times as much.
 GROWTH_MIB_MAX = 110
 
@@ -69,13 +73,14 @@ async def console_loads(cluster: Cluster) -> None:
 
 
 async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -> asyncio.StreamWriter:
-    """Sends GET requests with a window of zero, and waits for the heads of the responses."""
+    """Sends GET requests with a window of zero, and waits until they are answered or the connection is closed."""
     reader, writer = await send_requests(cluster, path, authorizations, 0)
     received: Counter[int] = Counter()
-    while received[HEADERS] < len(authorizations):
-        head = await reader.readexactly(9)
-        await reader.readexactly(int.from_bytes(head[:3]))
-        received[head[3]] += 1
+    with suppress(*CLOSED):
+        while received[HEADERS] < len(authorizations):
+            head = await reader.readexactly(9)
+            await reader.readexactly(int.from_bytes(head[:3]))
+            received[head[3]] += 1
     return writer
 
 
@@ -121,4 +126,33 @@ async def unread_responses(cluster: Cluster) -> None:
         writer.close()
 
 
-CHECKS: Checks = {"unread_responses": (unread_responses, SMALL_NODE), "parallel_reads": (parallel_reads, {})}
+async def is_closed_after_parallel_requests(cluster: Cluster, name: str) -> bool:
+    reader, writer = await send_requests(cluster, "/v1/topics/medium", [cluster.authorization(name)] * 30, WIDE_WINDOW)
+    await read_bodies(reader, 30)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(reader.read(), 4)
+    is_closed = reader.at_eof()
+    writer.close()
+    return is_closed
+
+
+async def idle_connections(cluster: Cluster) -> None:
+    """A connection keeps memory for as many requests as it has once had in parallel."""
+    cluster.put("medium", b"v" * 30_000, 0)
+    restart_with_tls(cluster)
+    token = [cluster.authorization("greedy")] * FEW_STREAMS
+    held = []
+    while cluster.refusals("http_bytes") == 0:
+        held += [await leave_unread(cluster, "/v1/topics/medium", token) for _ in range(10)]
+    names = ("greedy", "backend")
+    closed = await asyncio.gather(*(is_closed_after_parallel_requests(cluster, name) for name in names))
+    assert closed == [True, False], closed
+    for writer in held:
+        writer.close()
+
+
+CHECKS: Checks = {
+    "unread_responses": (unread_responses, SMALL_NODE),
+    "parallel_reads": (parallel_reads, {}),
+    "idle_connections": (idle_connections, SMALL_NODE),
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::GatewayContext;
+use crate::permits::counted;
 use crate::session::credentials::authenticate::{Authenticated, Rules};
 use crate::session::credentials::control_handler;
 use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown, loggable_reason};
@@ -14,6 +15,7 @@ use crate::session::credentials::password::Verdict;
 use crate::session::credentials::password_gate::Login;
 use crate::session::open::ClientAddress;
 use crate::session::refusal::OpenRefused;
+use quorate_domain::limits::Limit;
 use quorate_domain::security::script::AnonymousPolicy;
 use quorate_domain::security::store::SYSTEM_HANDLER;
 use quorate_domain::session::profile::{EXPIRY_TIME, normalized};
@@ -263,7 +265,9 @@ impl Attempt<'_> {
     fn refusal_of(&self, verdict: Verdict, by: Option<(&str, &str)>) -> NotAuthenticated {
         match verdict {
             Verdict::Busy => {
-                OpenRefused::new(ErrorCode::Overloaded, "too many passwords to check").into()
+                let exceeded = counted(Limit::PasswordChecks.exceeded());
+                let text = format!("too many passwords to check: {exceeded}");
+                OpenRefused::new(ErrorCode::Overloaded, text).into()
             }
             Verdict::Wrong | Verdict::Right => {
                 let principal: String = self.principal.chars().take(64).collect();

@@ -14,12 +14,13 @@ use tokio::time::Instant;
 use crate::session::credentials::guesses::{Guess, Guesses, Tag, Tried};
 use crate::session::credentials::password::{Passwords, Verdict, WAITING_MAX};
 use crate::session::credentials::secret::NoEntropy;
+use quorate_domain::limits::Limit;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::rate_limit::{AddressRateLimiters, NetworkQueues, Quota};
 use quorate_runtime::supervisor::Supervisor;
 
 /// Passwords of one network that wait for their check: more than it may have handshakes in progress.
-const NETWORK_CHECKS_MAX: usize = 256;
+const NETWORK_CHECKS_MAX: usize = Limit::PasswordChecks.fixed();
 /// A password of this length cannot be guessed. Devices that share a user name may each show a signed token as their
 /// password, and all of these may have expired.
 pub(crate) const UNGUESSABLE_BYTES: usize = 64;
