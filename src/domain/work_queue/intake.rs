@@ -1,5 +1,7 @@
 //! Decides whether a queue has room for a new job, and adds the job.
 
+use smol_str::SmolStr;
+
 use super::pool::Usage;
 use super::{Job, JobContent, JobOrder, JobState, Queue, QueueTable, due_ms};
 use crate::id::Position;
@@ -7,6 +9,8 @@ use crate::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
 
 /// A publisher with at most so many bytes of jobs may always use a reserve.
 const SMALL_BYTES: u64 = 4 << 10;
+/// A publisher takes jobs from the largest holder only while it has at most one part in so many of that holder's usage.
+const SMALL_DIVISOR: u64 = 64;
 /// The most jobs that the search for old jobs to drop examines. They are larger together than any new job.
 const EXAMINED_MAX: usize = 2_048;
 
@@ -40,14 +44,25 @@ impl Queue {
             .collect()
     }
 
-    /// The old jobs that make room for a new job. A publisher who has jobs loses these, so that no flood displaces the jobs of others.
+    /// The old jobs that make room for a job that is not refused. The largest holder loses jobs to a small one. Anybody else can
+    /// only lose their own, so that no flood displaces the jobs of others.
     fn oldest_for(&self, new: &JobContent, exceeded: Limit) -> Option<Vec<Position>> {
-        let pool = self.pool(new.is_by_cluster);
-        let is_newcomer = pool.usage_of(&new.principal).jobs == 0
-            && (exceeded == Limit::QueueJobs || new.bytes() <= SMALL_BYTES);
-        let own = pool.jobs_of(new.principal.clone()).filter_map(|it| self.job(it));
-        let candidates = own.chain(self.jobs().take_while(|_| is_newcomer)).take(EXAMINED_MAX);
-        let mut missing_bytes = if exceeded == Limit::QueueJobs { 1 } else { new.bytes() };
+        let (pool, holder) = (self.pool(new.is_by_cluster), new.holder());
+        let growth = Usage { jobs: 1, bytes: new.bytes() }.of(exceeded);
+        let own = pool.usage_of(&holder).of(exceeded) + growth;
+        let is_newcomer = own == growth && growth <= SMALL_BYTES;
+        let is_much_larger = |other: &&SmolStr| {
+            let usage = pool.usage_of(other);
+            usage.of(exceeded) / SMALL_DIVISOR >= own || is_newcomer && usage.jobs > 1
+        };
+        let drop_oldest = self.options().drop_oldest;
+        let largest = pool.largest(exceeded).filter(is_much_larger).cloned();
+        let losers = largest.clone().into_iter().chain(drop_oldest.then_some(holder));
+        let of_losers = losers.flat_map(|it| pool.jobs_of(it)).filter_map(|it| self.job(it));
+        let of_others = (self.jobs().take_while(|_| drop_oldest && is_newcomer).take(EXAMINED_MAX))
+            .filter(|it| largest != Some(it.content.holder()));
+        let candidates = of_losers.take(EXAMINED_MAX).chain(of_others);
+        let mut missing_bytes = growth;
         let mut chosen = Vec::new();
         for old in candidates.filter(|it| {
             it.state != JobState::Leased && it.content.is_by_cluster == new.is_by_cluster
@@ -81,7 +96,7 @@ impl QueueTable {
     /// Adds a job to the queues with these names. After a refusal, the caller has to restore the table.
     pub(crate) fn accept(
         &mut self,
-        names: &[smol_str::SmolStr],
+        names: &[SmolStr],
         content: JobContent,
         publisher: Publisher,
     ) -> Result<(), Exceeded> {
@@ -92,10 +107,9 @@ impl QueueTable {
             let Some(queue) = self.get(name) else { continue };
             let displaced = match self.check_room(queue, &job.content, publisher) {
                 Ok(()) => Some(Vec::new()),
-                Err(exceeded) if queue.options().drop_oldest => {
+                Err(exceeded) if queue.options().drop_oldest || job.content.is_by_cluster => {
                     queue.oldest_for(&job.content, exceeded.limit)
                 }
-                Err(_) if job.content.is_by_cluster => None,
                 Err(exceeded) if publisher.may_be_refused => return Err(exceeded),
                 // The publisher will be acknowledged, so the job must not be lost.
                 Err(exceeded) => {
@@ -127,7 +141,7 @@ impl QueueTable {
         {
             growth = Usage { jobs: 0, bytes: growth.bytes.saturating_sub(former.content.bytes()) };
         }
-        let usage_in = |queue: &Queue| queue.pool(new.is_by_cluster).usage_of(&new.principal);
+        let usage_in = |queue: &Queue| queue.pool(new.is_by_cluster).usage_of(&new.holder());
         let check = |limit: Limit, most: u64, total: u64, own: &dyn Fn() -> u64| {
             let (more, unit) = if limit == Limit::QueueJobs {
                 (growth.jobs, 1)

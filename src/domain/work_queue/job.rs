@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
 use crate::hash::{ItemKind, digest, item};
-use crate::id::{Index, Position};
+use crate::id::{Index, Position, TopicId};
 use crate::topic::headers::Headers;
 use crate::topic::path::TopicPath;
 use crate::topic::specification::TopicType;
@@ -33,6 +33,8 @@ pub struct JobContent {
     pub(crate) origin: u64,
     /// Whether a will or a removal policy has made it, so that no client could be refused.
     pub(crate) is_by_cluster: bool,
+    /// The topic whose policy the job counts for in place of its principal.
+    pub(crate) policy: Option<TopicId>,
 }
 
 /// The state of a job.
@@ -70,8 +72,19 @@ pub struct Job {
     content_digest: u64,
 }
 
-type StoredContent<'a> =
-    (Position, TopicPath, u8, Option<&'a ByteSlice>, bool, &'a ByteSlice, &'a str, u64, u64, bool);
+type StoredContent<'a> = (
+    Position,
+    TopicPath,
+    u8,
+    Option<&'a ByteSlice>,
+    bool,
+    &'a ByteSlice,
+    &'a str,
+    u64,
+    u64,
+    bool,
+    Option<u64>,
+);
 type StoredStatus<'a> =
     (JobState, u32, Option<&'a str>, Option<u64>, u64, u64, Option<(Index, &'a str)>);
 
@@ -81,6 +94,11 @@ impl JobContent {
     pub fn bytes(&self) -> u64 {
         let texts = self.path.as_str().len() + self.principal.len() + self.headers.as_bytes().len();
         JOB_BYTES + (texts + self.value.len()) as u64
+    }
+
+    /// Whose share of the queue it uses. No principal has a name that begins with a zero byte.
+    pub(super) fn holder(&self) -> SmolStr {
+        self.policy.map_or_else(|| self.principal.clone(), |topic| format_smolstr!("\0{}", topic.0))
     }
 
     fn digest(&self) -> u64 {
@@ -95,6 +113,7 @@ impl JobContent {
                 self.value.bytes.as_deref().map_or(0, digest),
                 digest(self.headers.as_bytes()),
                 digest(self.principal.as_bytes()),
+                self.policy.map_or(u64::MAX, |topic| topic.0),
                 self.published_ms,
                 self.origin,
                 u32::from_le_bytes(flags).into(),
@@ -164,6 +183,7 @@ impl Job {
             it.published_ms,
             it.origin,
             it.is_by_cluster,
+            it.policy.map(|topic| topic.0),
         );
         let lease = self.lease.as_ref().map(|(index, worker)| (*index, worker.as_str()));
         let status: StoredStatus<'_> = (
@@ -192,6 +212,7 @@ impl Job {
             published_ms,
             origin,
             is_by_cluster,
+            policy,
         ) = content;
         let content = JobContent {
             position,
@@ -210,6 +231,7 @@ impl Job {
             published_ms,
             origin,
             is_by_cluster,
+            policy: policy.map(TopicId),
         };
         let (state, attempts, error, turn, due_ms, until_ms, lease) = status;
         let lease = lease.map(|(index, worker)| (index, worker.into()));

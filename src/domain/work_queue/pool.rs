@@ -5,6 +5,7 @@ use smol_str::SmolStr;
 
 use super::JobContent;
 use crate::id::Position;
+use crate::limits::Limit;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Usage {
@@ -16,7 +17,16 @@ pub(super) struct Usage {
 pub(super) struct Pool {
     pub(super) total: Usage,
     by_holder: OrdMap<SmolStr, Usage>,
+    by_jobs: OrdSet<(u64, SmolStr)>,
+    by_bytes: OrdSet<(u64, SmolStr)>,
     positions: OrdSet<(SmolStr, Position)>,
+}
+
+impl Usage {
+    /// The part that counts towards a limit.
+    pub(super) fn of(self, limit: Limit) -> u64 {
+        if limit == Limit::QueueJobs { self.jobs } else { self.bytes }
+    }
 }
 
 impl Pool {
@@ -32,25 +42,38 @@ impl Pool {
             .map(|it| it.1)
     }
 
+    /// The holder that uses most of a limit.
+    pub(super) fn largest(&self, limit: Limit) -> Option<&SmolStr> {
+        let order = if limit == Limit::QueueJobs { &self.by_jobs } else { &self.by_bytes };
+        order.get_max().map(|(_, holder)| holder)
+    }
+
     pub(super) fn add(&mut self, job: &JobContent) {
-        let holder = job.principal.clone();
-        for usage in [&mut self.total, self.by_holder.entry(holder.clone()).or_default()] {
-            usage.jobs += 1;
-            usage.bytes += job.bytes();
-        }
-        self.positions.insert((holder, job.position));
+        self.change_usage(job, u64::saturating_add);
+        self.positions.insert((job.holder(), job.position));
     }
 
     pub(super) fn remove(&mut self, job: &JobContent) {
-        let holder = job.principal.clone();
-        let Some(own) = self.by_holder.get_mut(&holder) else { return };
-        for usage in [&mut self.total, own] {
-            usage.jobs -= 1;
-            usage.bytes -= job.bytes();
+        if self.positions.remove(&(job.holder(), job.position)).is_some() {
+            self.change_usage(job, u64::saturating_sub);
         }
-        if own.jobs == 0 {
+    }
+
+    fn change_usage(&mut self, job: &JobContent, change: fn(u64, u64) -> u64) {
+        let holder = job.holder();
+        let before = self.usage_of(&holder);
+        let changed =
+            |it: Usage| Usage { jobs: change(it.jobs, 1), bytes: change(it.bytes, job.bytes()) };
+        let after = changed(before);
+        self.total = changed(self.total);
+        self.by_jobs.remove(&(before.jobs, holder.clone()));
+        self.by_bytes.remove(&(before.bytes, holder.clone()));
+        if after.jobs == 0 {
             self.by_holder.remove(&holder);
+        } else {
+            self.by_jobs.insert((after.jobs, holder.clone()));
+            self.by_bytes.insert((after.bytes, holder.clone()));
+            self.by_holder.insert(holder, after);
         }
-        self.positions.remove(&(holder, job.position));
     }
 }

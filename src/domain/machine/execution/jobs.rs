@@ -34,6 +34,9 @@ type Refusal = (Rejection, TopicPath);
 /// The principals for whom the jobs of one command count.
 enum Authors {
     One(SmolStr),
+    /// A backend whose policy removes a branch. The users of that branch decide how many topics it has, so each policy counts
+    /// separately.
+    Policy(SmolStr, TopicId),
     ByTopic(BTreeMap<TopicId, SmolStr>),
 }
 
@@ -103,13 +106,24 @@ impl Machine {
 
     /// The cluster acts for the client that has set a will or a policy, or whose message has added a topic. The command deletes
     /// these records, so they are read before it is applied.
-    fn authors_of(&self, command: &Command, context: &Context) -> Authors {
+    fn authors_of(&mut self, command: &Command, context: &Context) -> Authors {
         let principal = match command {
             Command::PublishWill(it) => (self.sessions.wills().principal(it.session))
                 .unwrap_or_else(|| self.sessions.principal(it.session)),
-            Command::RemoveByPolicy(it) => (self.topics.removals().get(it.topic))
-                .and_then(|record| record.author.as_deref())
-                .map_or("", |author| &author.principal),
+            Command::RemoveByPolicy(it) => {
+                let record = self.topics.removals().get(it.topic);
+                let Some(author) = record.and_then(|it| it.author.as_deref()) else {
+                    return Authors::One(SmolStr::default());
+                };
+                let security = self.configuration.security();
+                let rights = self.rights.of_roles(security, &author.roles);
+                let class = rights.entitlement(security.store(), &author.principal).class;
+                // Only the author of a policy for other topics is recorded with roles.
+                if class != ClientClass::EndUser && !author.roles.is_empty() {
+                    return Authors::Policy(author.principal.as_str().into(), it.topic);
+                }
+                &author.principal
+            }
             Command::RemoveSpentTopics(it) => {
                 let with_author =
                     |id: &TopicId| Some((*id, self.topics.of_messages().principal_of(*id)?.into()));
@@ -199,7 +213,7 @@ impl Machine {
             is_removal: published.is_none(),
             headers: published.map(|it| it.1.clone()).unwrap_or_default(),
             principal: match authors {
-                Authors::One(principal) => principal.clone(),
+                Authors::One(principal) | Authors::Policy(principal, _) => principal.clone(),
                 Authors::ByTopic(principals) => {
                     principals.get(&topic.id).cloned().unwrap_or_default()
                 }
@@ -207,6 +221,7 @@ impl Machine {
             published_ms: context.wall_time_ms,
             origin: identity.map_or(0, |it| item(ItemKind::Job, [it.cluster.0, it.lineage.0])),
             is_by_cluster,
+            policy: if let Authors::Policy(_, topic) = authors { Some(*topic) } else { None },
         };
         let refusal = |reason| (reason, topic.path.clone());
         if publisher.may_be_refused {
