@@ -228,3 +228,14 @@ class ExactChanges(unittest.IsolatedAsyncioTestCase):
         await self.admin.publish("marks", b"end")
         with self.assertRaisesRegex(AssertionError, "'reset'"):
             await catch_up(page)
+
+    async def test_a_newer_rule_never_hides_the_change_of_a_list(self) -> None:
+        page, backend = await self.stalled("ab", "rooms")
+        for action in ["other rule"] * 17 + ["list", "publish"]:
+            await backend.act(action, "b", "rooms/b/0")
+        self.cluster.apply('set "USER" path "rooms/b" permissions [SELECT_TOPIC READ_TOPIC]')
+        for _ in range(17):
+            await backend.act("other rule", "", "")
+        await self.admin.publish("marks", b"end")
+        with self.assertRaisesRegex(AssertionError, "'reset'"):
+            await catch_up(page)

@@ -82,8 +82,9 @@ pub(crate) async fn interest_at(
     if are_rules_known && is_tree_known {
         return Some(found);
     }
-    // Newer rules and mappings must not apply to older events. They only show whether the selected branches are affected.
-    selected.has_selected_access_of(&found).then_some(selected)
+    // Newer rules and mappings must not apply to older events. They only show whether the selected branches are affected, and
+    // not even that for a change of the session itself, whose effect a later rule can hide.
+    (own_profile.is_none() && selected.has_selected_access_of(&found)).then_some(selected)
 }
 
 /// The rights of a profile after a command, and whether the rules of that time are known. Otherwise the newest rules apply.
