@@ -286,7 +286,7 @@ error_codes! {
     #[remedy = "Correct the script at the line and column that the error message gives."]
     InvalidScript = 405, "the script is invalid";
     /// No principal of that name.
-    #[remedy = "Create the principal."]
+    #[remedy = "Check the name. Create the principal only if it is not the user of an issuer, an authority or a backend."]
     NoSuchPrincipal = 406, "no such principal";
     /// No permission of that name.
     #[remedy = "See the list of [permissions](docs/reference/permissions.md)."]

@@ -43,13 +43,19 @@ struct Bound<'a> {
 
 impl SecurityStore {
     /// The roles that every session of a principal begins with; none if the rules do not know the principal. The claims of
-    /// a token may add further roles.
+    /// a token may add further roles. The user of a backend is assumed to have all ticket roles of that backend.
     #[must_use]
-    pub fn certain_roles_of(&self, principal: &str) -> Option<Vec<String>> {
+    pub fn assumed_roles_of(&self, principal: &str) -> Option<Vec<String>> {
         if principal.is_empty() || self.principal(principal).is_some() {
             return Some(self.roles_of(principal));
         }
-        self.provided_roles(principal).map(<[String]>::to_vec)
+        if let Some(roles) = self.provided_roles(principal) {
+            return Some(roles.to_vec());
+        }
+        let (backend, _) = principal.split_once(':').filter(|_| self.is_ticket_user(principal))?;
+        let roles: BTreeSet<&String> =
+            self.roles_of(backend).iter().flat_map(|role| self.ticket_roles(role)).collect();
+        Some(roles.into_iter().cloned().collect())
     }
 
     /// Whether these roles have a global permission, and why.

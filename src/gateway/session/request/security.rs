@@ -382,7 +382,7 @@ fn shown(reader: &Reader, script: Script) -> String {
 pub(super) fn decide(view: &Machine, question: &PermissionQuestion) -> Result<Answer, Answer> {
     let PermissionQuestion { principal, permission, path } = question;
     let store = view.configuration().security().store();
-    let roles = store.certain_roles_of(principal).ok_or_else(|| no_such_principal(principal))?;
+    let roles = store.assumed_roles_of(principal).ok_or_else(|| no_such_principal(principal))?;
     let identity = Identity::named(principal, &roles);
     let path = match path.as_deref() {
         None | Some("") => String::new(),

@@ -148,8 +148,16 @@ fn only_a_trusted_prefix_is_no_part_of_the_subject() {
     for principal in ["other:ann", "corp:corp:ann", ":ann"] {
         assert!(!rights(principal).may(ReadTopic, "users/ann"), "{principal}");
     }
-    assert_eq!(store.certain_roles_of("corp:ann"), Some(roles.to_vec()));
-    assert_eq!(store.certain_roles_of("other:ann"), None);
+    assert_eq!(store.assumed_roles_of("corp:ann"), Some(roles.to_vec()));
+    assert_eq!(store.assumed_roles_of("other:ann"), None);
+}
+
+#[test]
+fn the_user_of_a_backend_is_explained_with_its_ticket_roles() {
+    let store = store_of(
+        "add principal \"chat\" hash \"$argon2id$x\" [\"CHAT\"]\nset \"CHAT\" ticket roles [\"USER\"]",
+    );
+    assert_eq!(store.assumed_roles_of("chat:ann"), Some(vec!["USER".to_owned()]));
 }
 
 #[test]
