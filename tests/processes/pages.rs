@@ -356,6 +356,11 @@ fn the_examples_of_server_sent_events_print_what_the_page_shows() {
 }
 
 #[test]
+fn the_examples_of_private_rooms_print_what_the_page_shows() {
+    assert!(follow_over_http(&page("docs/secure/membership.md")) >= 11);
+}
+
+#[test]
 fn the_examples_of_transactions_print_what_the_page_shows() {
     assert!(follow_over_http(&page("docs/guides/transactions.md")) >= 15);
 }
