@@ -6,11 +6,12 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::context::GatewayLimits;
 use crate::context::fair_semaphore::FairSemaphore;
-use crate::session::network_permits::NetworkPermits;
+use crate::session::network_permits::{NetworkPermits, login_key};
 use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
 use crate::tcp::waiting_login::LoginUsers;
 use quorate_domain::limits::{COMMAND_BYTES_MAX, Exceeded, FairShare, Limit, MISSING_TOPICS_MAX};
+use quorate_protocol::handshake::{Credentials, Hello};
 use quorate_runtime::memory::{Holder, LARGE_BYTES, Share, SharedPool};
 use quorate_runtime::telemetry::metrics;
 
@@ -23,6 +24,9 @@ const EXPENSIVE_FETCHES_MAX: usize = 1;
 #[derive(Debug)]
 pub struct Permits {
     pub handshakes: Arc<NetworkPermits>,
+    /// Password checks are slow, so other logins do not queue behind them.
+    password_handshakes: Arc<NetworkPermits>,
+    pub(crate) wide_tables: SharedPool,
     pub(crate) login_users: LoginUsers,
     /// For writing to a bulk stream.
     pub(crate) bulk: FairSemaphore,
@@ -50,6 +54,8 @@ impl Permits {
     pub(super) fn new(limits: &GatewayLimits) -> Self {
         Self {
             handshakes: NetworkPermits::new(limits.handshakes_max),
+            password_handshakes: NetworkPermits::new(limits.handshakes_max),
+            wide_tables: SharedPool::default(),
             login_users: LoginUsers::default(),
             bulk: FairSemaphore::new(limits.bulk_streams),
             unread_results: SharedPool::default(),
@@ -62,6 +68,19 @@ impl Permits {
             backups: BackupSlots::default(),
             publish_rates: PublishRates::default(),
         }
+    }
+
+    /// The permits for logins with such credentials.
+    #[must_use]
+    pub fn logins_with(&self, credentials: &Credentials) -> &Arc<NetworkPermits> {
+        let (name, _) = login_key(credentials);
+        if name.is_empty() { &self.handshakes } else { &self.password_handshakes }
+    }
+
+    /// The permits for such a hello. A session resumes without a password check.
+    #[must_use]
+    pub fn logins_like(&self, hello: &Hello) -> &Arc<NetworkPermits> {
+        if hello.resume.is_some() { &self.handshakes } else { self.logins_with(&hello.credentials) }
     }
 
     /// Counts a large result of a read until its client has taken it.

@@ -365,7 +365,10 @@ async fn open_session(
     mut deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
     let front = Front {
-        kind: ConnectionKind::OtherSession,
+        kind: match connection.is_tcp() {
+            true => ConnectionKind::OtherSession,
+            false => ConnectionKind::OtherQuicSession,
+        },
         encoding: RECORDS,
         message_bytes_max: PACKET_BYTES_MAX,
     };
@@ -381,10 +384,11 @@ async fn open_session(
             Identity { arrival: renewed.as_ref().unwrap_or(identity.arrival), ..identity };
         let since = context.clock.now();
         let key = login_key(&hello.credentials);
-        let turn = context.permits.handshakes.take_in_turn(client, key, QUEUE_TIMEOUT);
+        let logins = context.permits.logins_like(hello);
+        let turn = logins.take_in_turn(client, key, QUEUE_TIMEOUT);
         let permit = waiting.await_turn(turn).await;
         deadline += context.clock.since(since);
-        let permit = permit.ok_or_else(|| context.permits.handshakes.refusal())?;
+        let permit = permit.ok_or_else(|| logins.refusal())?;
         let opened =
             by_client_id::open(context, client, hello, identity, check, front, deadline).await;
         let may_retry = matches!(opened, Err(OpenRefused { code: ErrorCode::ClientIdBusy, .. }))

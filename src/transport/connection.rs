@@ -445,6 +445,11 @@ impl Connection {
         self.permit.as_ref()?.classify(&self.chain()?)
     }
 
+    /// Whether an accepted connection is an open file.
+    pub fn is_tcp(&self) -> bool {
+        self.permit.as_ref().is_some_and(|permit| permit.is_tcp())
+    }
+
     /// The permit of a connection whose client has chosen MQTT in the handshake.
     pub fn mqtt_permit(&self) -> Option<&ConnectionPermit> {
         let Inner::Quic(connection) = &self.inner else { return None };

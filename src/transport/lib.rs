@@ -41,6 +41,6 @@ pub use frame_sender::{ABANDONED, FrameSender, Priority, QUEUED_BYTES_MAX};
 pub use listening::{
     Accepting, ClientCertificate, ClientVerifier, ConnectionPermit, Device, DeviceChain,
     DeviceRefusal, DeviceRules, EndpointLimits, ForwardedHeader, LinkDialer, LinkPath, LinkPort,
-    QueuedConnection, ResetKey, TrustedProxies, check_device_authority,
+    OpenFile, QueuedConnection, ResetKey, TrustedProxies, check_device_authority,
 };
 pub use quic_io::{ReceiveFault, write_promptly};

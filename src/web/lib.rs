@@ -205,15 +205,23 @@ async fn open_session(
     left: impl Future<Output = ()>,
 ) -> Result<Opened, OpenRefused> {
     let opening = |front, deadline| open::open(gateway, client.clone(), &hello, front, deadline);
-    open_in_turn(gateway, &client, login_key(&hello.credentials), encoding, kind, left, opening)
-        .await
+    open_in_turn(
+        gateway,
+        &client,
+        (&hello, login_key(&hello.credentials)),
+        encoding,
+        kind,
+        left,
+        opening,
+    )
+    .await
 }
 
 /// As [`open_session`], by a function that is given the front and the deadline.
 async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
     gateway: &GatewayContext,
     client: &ClientAddress,
-    key: impl std::hash::Hash,
+    (hello, key): (&Hello, impl std::hash::Hash),
     encoding: Encoding,
     kind: ConnectionKind,
     left: impl Future<Output = ()>,
@@ -221,12 +229,13 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
 ) -> Result<Opened, OpenRefused> {
     let opening = async {
         let timeout = gateway.limits.handshake_timeout;
+        let logins = gateway.permits.logins_like(hello);
         let permit = tokio::select! {
             biased;
             () = left => None,
-            permit = gateway.permits.handshakes.take_for_request(client, key, timeout) => permit,
+            permit = logins.take_for_request(client, key, timeout) => permit,
         };
-        let _permit = permit.ok_or_else(|| gateway.permits.handshakes.refusal())?;
+        let _permit = permit.ok_or_else(|| logins.refusal())?;
         let front = Front { kind, encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
         open(front, gateway.clock.now() + timeout).await
     };

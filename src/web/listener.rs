@@ -5,7 +5,7 @@
 //! | connections of the node and of one address | as on the port for clients: `Endpoint::permit` |
 //! | TLS handshake | `gateway/tcp/mod.rs` |
 //! | head of a request: time and bytes | `GatewayLimits::head_timeout`, [`HEAD_BYTES_MAX`] |
-//! | requests at once on one connection of HTTP/2 | [`STREAMS_MAX`] |
+//! | requests at once on one connection of HTTP/2 | [`STREAMS_MAX`], [`FEW_STREAMS`] |
 //! | what has come of their bodies and is not read: of one, and of all | [`UNREAD_BYTES_MAX`], [`ALL_UNREAD_BYTES_MAX`] |
 //! | a connection on which nothing moves | `client_stream.rs` |
 //! | an answer over HTTP/2 that is not read | `GatewayLimits::body_timeout`, `unread.rs` |
@@ -13,12 +13,10 @@
 //! | body of a request: time and bytes | `GatewayLimits::body_timeout`, [`BODY_BYTES_MAX`](super::BODY_BYTES_MAX) |
 
 use std::convert::Infallible;
-use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
@@ -39,13 +37,13 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::WebContext;
 use crate::client_stream::request_memory::{self, RequestMemory};
-use crate::client_stream::stream_table::{self, StreamTable};
 use crate::client_stream::{BODIES_MAX, ClientConnection, ClientWatcher};
 use crate::origin::Encryption;
 use crate::problem::Problem;
 use crate::{socket, unread};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_gateway::context::GatewayContext;
+use quorate_gateway::context::wide_table::WideTable;
 use quorate_gateway::tcp::{self, EDGE, ListenError, TcpClient, TcpPort};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::supervisor::Supervisor;
@@ -63,7 +61,9 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// Requests that one connection of HTTP/2 may have open: more than 100 by RFC 9113, 6.5.2. All pages of a browser share the
 /// connection, and each of their event streams is a request that does not end.
-pub(crate) const STREAMS_MAX: u32 = 128;
+const STREAMS_MAX: u32 = 128;
+/// The same for a connection that has no [`WideTable`].
+const FEW_STREAMS: u32 = 16;
 /// Bytes of the body of each of them that have come and are not read.
 const UNREAD_BYTES_MAX: u32 = 64 * 1024;
 /// The same of all of them. Large bodies that wait for a place fill half of it at most, as they would otherwise keep back
@@ -131,7 +131,6 @@ struct Server {
     router: Router,
     tls: Option<TlsAcceptor>,
     request_lines: Arc<Semaphore>,
-    closing_places: Arc<Semaphore>,
 }
 
 /// One client, for the requests that it sends.
@@ -150,8 +149,7 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
     // The port carries MQTT too, over WebSocket.
     let tls = tls.map(|tls| tls.acceptor(gateway.limits.mqtt.tls_version_min, None));
     let request_lines = Arc::new(Semaphore::new(request_memory::ALL_LINES_BYTES));
-    let closing_places = Arc::new(Semaphore::new(stream_table::CLOSING_MAX));
-    let server = Arc::new(Server { context, router, tls, request_lines, closing_places });
+    let server = Arc::new(Server { context, router, tls, request_lines });
     let serve = |stream, TcpClient { remote, permit, placement }| {
         let connection = Arc::new(ClientConnection::new(permit).placed(placement));
         serve(
@@ -198,9 +196,9 @@ impl Server {
             // This buffer doubles when it is full, and keeps its size for as long as the connection lasts.
             .max_buf_size(BUFFER_BYTES_MAX / 2);
         let (gateway, known) = (&self.context.gateway, Arc::clone(&client.connection));
-        let connection = http.serve_connection(TokioIo::new(stream), self.service(client, None));
+        let connection = http.serve_connection(TokioIo::new(stream), self.service(client));
         let connection = connection.with_upgrades();
-        run_connection(gateway, &known, None, connection, |it| it.graceful_shutdown()).await;
+        run_connection(gateway, &known, connection, |it| it.graceful_shutdown()).await;
     }
 
     /// WebSockets use HTTP/1.1: browsers open another connection for them. There are no pings: their answers would
@@ -211,25 +209,23 @@ impl Server {
     {
         let (gateway, known) = (&self.context.gateway, Arc::clone(&client.connection));
         let is_refusing = Arc::clone(&client.is_refusing);
-        let http = http2(&gateway.supervisor, gateway.limits.body_timeout, is_refusing);
-        // The few connections of a reverse proxy carry the requests of many clients, so they never end for one of them.
+        let mut http = http2(&gateway.supervisor, gateway.limits.body_timeout, is_refusing);
+        known.begin_http2();
         let address = client.remote.ip();
+        let table = WideTable::take(gateway, &request_memory::address_holder(address));
+        // The few connections of a reverse proxy carry the requests of many clients.
         let is_proxy = self.context.endpoint.trusted_proxies().forwarded_header(address).is_some();
-        let table = (!is_proxy).then(|| {
-            let places = Arc::clone(&self.closing_places);
-            StreamTable::new(Arc::clone(gateway), Arc::clone(&known), address, places)
-        });
-        let service = self.service(client, table.clone());
-        let connection = http.serve_connection(TokioIo::new(stream), service);
-        run_connection(gateway, &known, table.as_deref(), connection, |it| it.graceful_shutdown())
-            .await;
+        if table.is_none() && !is_proxy {
+            http.max_concurrent_streams(FEW_STREAMS);
+        }
+        let connection = http.serve_connection(TokioIo::new(stream), self.service(client));
+        run_connection(gateway, &known, connection, |it| it.graceful_shutdown()).await;
     }
 
     /// Answers the requests of one client.
     fn service(
         &self,
         client: Client,
-        table: Option<Arc<StreamTable>>,
     ) -> impl Service<
         Request<Incoming>,
         Response = Response,
@@ -265,7 +261,6 @@ impl Server {
                 let head_bytes = head_bytes(&request);
                 let memory = RequestMemory::admit(
                     &connection,
-                    table.as_ref(),
                     &request_lines,
                     &gateway,
                     remote.ip(),
@@ -390,15 +385,12 @@ fn name_host(request: &mut Request<Incoming>) {
 async fn run_connection<C: Future<Output = hyper::Result<()>>>(
     gateway: &GatewayContext,
     client: &ClientConnection,
-    table: Option<&StreamTable>,
     connection: C,
     shut_down: fn(Pin<&mut C>),
 ) {
     let mut stop = gateway.supervisor.stop_signal();
     let mut connection = pin!(connection);
     let deadline = tokio::select! {
-        // A connection that outgrows its memory ends before the worker turns to the next one.
-        biased;
         ended = connection.as_mut() => {
             // A request that could not be read. Other errors are the network's.
             if let Err(error) = ended
@@ -418,15 +410,7 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
         () = stop.stopped() => gateway.shutdown.stops_by(),
     };
     shut_down(connection.as_mut());
-    let _ended = tokio::select! {
-        biased;
-        ended = tokio::time::timeout_at(deadline, connection) => ended.ok(),
-        () = poll_fn(|_| match table.is_some_and(StreamTable::ends_at_once) {
-            true => Poll::Ready(()),
-            // The table only grows while the connection is polled, so this future needs no waker.
-            false => Poll::Pending,
-        }) => None,
-    };
+    let _ended = tokio::time::timeout_at(deadline, connection).await;
 }
 
 #[cfg(test)]

@@ -108,12 +108,15 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 
 /// Each WebSocket is an open file, in this process and in its node, which inherits the limit.
 fn check_open_files(count: u32, limit: Option<u64>) -> anyhow::Result<()> {
-    let (needed, limit) = (u64::from(count) + SPARE_FILES, limit.unwrap_or(u64::MAX));
+    let Some(limit) = limit else { return Ok(()) };
+    // The node refuses connections before it runs out of files.
+    let spare = (limit / 8 * 3).clamp(SPARE_FILES, 2 * SPARE_FILES).max(limit / 20);
+    let needed = u64::from(count) + spare;
     ensure!(
         needed <= limit,
         "{count} WebSocket sessions need {needed} open files, but the limit of open files (RLIMIT_NOFILE) is {limit}; \
          raise the hard limit (`ulimit -Hn`), or use --count {} or less",
-        limit.saturating_sub(SPARE_FILES)
+        limit.saturating_sub(spare)
     );
     Ok(())
 }
@@ -356,9 +359,9 @@ mod tests {
 
     #[test]
     fn too_many_web_sessions_name_the_limit_of_open_files() {
-        check_open_files(19_500, Some(20_000)).unwrap();
+        check_open_files(19_000, Some(20_000)).unwrap();
         check_open_files(100_000, None).unwrap();
-        let error = check_open_files(19_501, Some(20_000)).unwrap_err().to_string();
-        assert!(error.contains("is 20000") && error.contains("--count 19500"), "{error}");
+        let error = check_open_files(19_001, Some(20_000)).unwrap_err().to_string();
+        assert!(error.contains("is 20000") && error.contains("--count 19000"), "{error}");
     }
 }

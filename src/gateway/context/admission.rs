@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::GatewayContext;
+use super::file_plan::FilePlan;
 use super::shedding::{self, Borrowers};
 use crate::session::refusal::OpenRefused;
 use quorate_domain::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
@@ -19,6 +20,8 @@ use quorate_runtime::telemetry::metrics;
 /// The estimated memory of a connection with the native protocol, and of any other connection.
 const NATIVE_BYTES: u64 = 48 * 1024;
 const OTHER_BYTES: u64 = 24 * 1024;
+/// An HTTP/2 connection with the table for a few parallel requests.
+const HTTP2_BYTES: u64 = 48 * 1024;
 const POOLED_BYTES: u64 = 40 * 1024;
 /// An end user's native connection also counts its narrow receive window and the beginning of a message that waits.
 const BUSY_NATIVE_BYTES: u64 = 80 * 1024;
@@ -32,9 +35,16 @@ const TOLERATED_BYTES: u64 = RESERVE_BYTES / 6;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionKind {
     NativeSession,
+    /// A native session over WebSocket.
+    NativeTcpSession,
+    /// An MQTT or JSON session over TCP.
     OtherSession,
+    /// An MQTT session over QUIC.
+    OtherQuicSession,
     /// An HTTP connection. The limit of a role does not count it, because browsers open several.
     Requests,
+    /// The same over HTTP/2.
+    ParallelRequests,
     /// A session on an HTTP connection.
     EventStream,
     /// A session that carries out HTTP requests. Only its memory counts here.
@@ -46,6 +56,9 @@ pub enum ConnectionKind {
 pub(crate) struct Admission {
     connections_max: u64,
     plan: MemoryPlan,
+    files: FilePlan,
+    /// The memory that is set aside for [wide tables](super::wide_table).
+    pub(super) table_bytes: AtomicU64,
     journal_bytes: u64,
     /// The same as in `counts`, for readers that take no lock.
     bytes: AtomicU64,
@@ -65,6 +78,7 @@ struct Counts {
 struct Count {
     connections: u64,
     sessions: u64,
+    files: u64,
     bytes: u64,
     /// The part of the bytes that belongs to backends and administrators.
     trusted_bytes: u64,
@@ -85,8 +99,11 @@ pub struct ConnectionSlot {
 impl ConnectionKind {
     fn bytes(self, class: ClientClass) -> u64 {
         match self {
-            Self::NativeSession if class == ClientClass::EndUser => BUSY_NATIVE_BYTES,
-            Self::NativeSession => NATIVE_BYTES,
+            Self::NativeSession | Self::NativeTcpSession => match class {
+                ClientClass::EndUser => BUSY_NATIVE_BYTES,
+                _ => NATIVE_BYTES,
+            },
+            Self::ParallelRequests => HTTP2_BYTES,
             Self::PooledSession => POOLED_BYTES,
             _ => OTHER_BYTES,
         }
@@ -97,7 +114,11 @@ impl ConnectionKind {
     }
 
     fn is_session(self) -> bool {
-        !matches!(self, Self::Requests | Self::PooledSession)
+        !matches!(self, Self::Requests | Self::ParallelRequests | Self::PooledSession)
+    }
+
+    fn is_file(self) -> bool {
+        self.is_connection() && !matches!(self, Self::NativeSession | Self::OtherQuicSession)
     }
 }
 
@@ -111,6 +132,7 @@ impl Count {
         Self {
             connections: change(self.connections, kind.is_connection().into()),
             sessions: change(self.sessions, kind.is_session().into()),
+            files: change(self.files, kind.is_file().into()),
             bytes: change(self.bytes, kind.bytes(class)),
             trusted_bytes: match class {
                 ClientClass::EndUser => self.trusted_bytes,
@@ -121,15 +143,18 @@ impl Count {
 }
 
 fn memory_pool(capacity: u64) -> FairShare {
-    FairShare::new(capacity, RESERVE_BYTES).with_unit(BUSY_NATIVE_BYTES)
+    FairShare::new(capacity, RESERVE_BYTES)
+        .with_unit(BUSY_NATIVE_BYTES.max(HTTP2_BYTES + POOLED_BYTES))
 }
 
 impl Admission {
-    pub(super) fn new(limits: &LimitSettings, plan: MemoryPlan) -> Arc<Self> {
+    pub(super) fn new(limits: &LimitSettings, plan: MemoryPlan, files: FilePlan) -> Arc<Self> {
         Arc::new(Self {
             connections_max: limits.connections.into(),
             journal_bytes: limits.journal_bytes,
             plan,
+            files,
+            table_bytes: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             is_replica: AtomicBool::new(false),
             counts: Mutex::default(),
@@ -139,6 +164,10 @@ impl Admission {
     /// The estimated memory of all connections.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn table_bytes(&self) -> u64 {
+        self.table_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_replica(&self, is_replica: bool) {
@@ -198,19 +227,25 @@ impl Admission {
         {
             return Err(Limit::Connections.at(self.connections_max));
         }
+        if kind.is_file()
+            && !self.files.pool().admits(class, Demand { total: all.files, own: own.files })
+        {
+            return Err(Limit::OpenFiles.at(self.files.open()));
+        }
         let demand = Demand { total: all.bytes, own: own.bytes };
         self.check_memory(class, demand, state_bytes)
             .map_err(|capacity| Limit::ConnectionMemory.at(capacity / kind.bytes(class)))
     }
 
-    fn capacity(&self, class: ClientClass, state_bytes: u64) -> u64 {
+    pub(super) fn capacity(&self, class: ClientClass, state_bytes: u64) -> u64 {
         let state_bytes = self.plan.with_headroom(state_bytes);
-        match class {
+        let planned = match class {
             ClientClass::EndUser => {
                 self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes)
             }
             _ => self.plan.connection_bytes(state_bytes),
-        }
+        };
+        planned.saturating_sub(self.table_bytes())
     }
 
     /// The error is the memory for the connections of the class.
@@ -288,12 +323,6 @@ impl Admission {
 }
 
 impl ConnectionSlot {
-    /// The principal for which the connection counts.
-    #[must_use]
-    pub fn holder(&self) -> Holder {
-        Holder { class: self.class, principal: Arc::clone(&self.principal) }
-    }
-
     /// Records how a connection without a session is ended if it has to give way.
     pub fn ends_by(&self, context: &GatewayContext, end: impl Fn() + Send + Sync + 'static) {
         self.ends_through(&context.buffers.account(Arc::clone(&self.principal), self.class, end));
@@ -393,7 +422,7 @@ mod tests {
         const STEP: u64 = 64 * 1024;
         let limits =
             LimitSettings { memory_bytes: Some(512 << 20), ..GatewayLimits::default().configured };
-        let admission = Admission::new(&limits, MemoryPlan::of(&limits));
+        let admission = Admission::new(&limits, MemoryPlan::of(&limits), FilePlan::UNLIMITED);
         let (first, others) = after_a_crowd(|holder| admission.resize(holder, 0, STEP, 0).ok());
         assert_eq!((first as u64 * STEP, others), (248 << 20, [true; 3]));
         let largest = Holder { class: ClientClass::EndUser, principal: "0".into() };
@@ -408,7 +437,7 @@ mod tests {
         let limits =
             LimitSettings { memory_bytes: Some(512 << 20), ..GatewayLimits::default().configured };
         let plan = MemoryPlan::of(&limits);
-        let admission = Admission::new(&limits, plan);
+        let admission = Admission::new(&limits, plan, FilePlan::UNLIMITED);
         let fleet = Holder { class: ClientClass::Backend, principal: "fleet".into() };
         assert_eq!(admission.review(80 << 20), 0);
         while admission.resize(&fleet, 0, 1 << 20, 80 << 20).is_ok() {}
@@ -419,7 +448,7 @@ mod tests {
     fn the_responses_for_one_address_do_not_lower_the_state_limit() {
         let limits =
             LimitSettings { memory_bytes: Some(2 << 30), ..GatewayLimits::default().configured };
-        let admission = Admission::new(&limits, MemoryPlan::of(&limits));
+        let admission = Admission::new(&limits, MemoryPlan::of(&limits), FilePlan::UNLIMITED);
         let address = Holder { class: ClientClass::EndUser, principal: "address".into() };
         admission.resize(&address, 0, 1_700 << 20, 0).unwrap();
         assert_eq!(admission.review(0), 0);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::file_plan::FilePlan;
 use quorate_domain::limits::Limit;
 use quorate_runtime::config::settings::{LimitSettings, MqttSettings};
 
@@ -14,6 +15,7 @@ pub struct GatewayLimits {
     pub mqtt: MqttSettings,
     /// The setting `client.rebalance`.
     pub rebalance: bool,
+    pub files: FilePlan,
     /// Handshakes under way, from the client's first message to the welcome; 1,024. No address has
     /// more than an eighth of those that are free.
     pub handshakes_max: usize,
@@ -49,6 +51,7 @@ impl Default for GatewayLimits {
             configured: LimitSettings::default(),
             mqtt: MqttSettings::default(),
             rebalance: true,
+            files: FilePlan::UNLIMITED,
             handshakes_max: Limit::Logins.fixed(),
             handshake_timeout: Duration::from_secs(10),
             head_timeout: Duration::from_secs(20),

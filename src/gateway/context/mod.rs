@@ -4,12 +4,14 @@ pub mod admission;
 mod balance;
 mod credentials;
 pub(crate) mod fair_semaphore;
+pub mod file_plan;
 pub(crate) mod heartbeats;
 mod limits;
 pub mod memory_claim;
 mod shedding;
 mod shutdown;
 mod uptime;
+pub mod wide_table;
 mod worker_load;
 mod worker_turns;
 
@@ -151,7 +153,7 @@ impl GatewayContext {
         let node = local.map(|local| Arc::new(LogDelivery::of_local(local, workers, clock)));
         let plan = MemoryPlan::of(&limits.configured);
         let budget = ReaderBudget::new(plan.reader_bytes, plan.state_bytes);
-        let admission = Admission::new(&limits.configured, plan);
+        let admission = Admission::new(&limits.configured, plan, limits.files);
         let logs: Vec<_> = [&cluster].into_iter().chain(&node).cloned().collect();
         let balance = Arc::new(Balance {
             plan,

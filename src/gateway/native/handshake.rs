@@ -81,13 +81,21 @@ pub(crate) async fn open(
         FirstMessage::Read(read) => (login_key(&read.credentials), None),
     });
     // Taken only now, so that a client which sends nothing has none.
-    let permit = context.permits.handshakes.take_in_turn(&client, key, HELLO_PATIENCE).await;
+    let logins = match &first {
+        Ok(FirstMessage::Hello(hello)) => context.permits.logins_like(hello),
+        Ok(FirstMessage::Read(read)) => context.permits.logins_with(&read.credentials),
+        Err(_) => &context.permits.handshakes,
+    };
+    let permit = logins.take_in_turn(&client, key, HELLO_PATIENCE).await;
     let refusal = match first {
-        Ok(_) if permit.is_none() => context.permits.handshakes.refusal(),
+        Ok(_) if permit.is_none() => logins.refusal(),
         Ok(FirstMessage::Hello(hello)) => {
             let encoding = encoding_for(hello.features.unwrap_or_default());
             let front = Front {
-                kind: ConnectionKind::NativeSession,
+                kind: match connection.is_tcp() {
+                    true => ConnectionKind::NativeTcpSession,
+                    false => ConnectionKind::NativeSession,
+                },
                 encoding,
                 message_bytes_max: PAYLOAD_BYTES_MAX,
             };

@@ -166,11 +166,13 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             queued.push(wait_in_queue(&context, stream, remote, connection));
         } else {
             metrics::connection_refused(EDGE);
-            if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
+            if let Ok(place) = Arc::clone(&refused).try_acquire_owned()
+                && let Some(file) = endpoint.spare_file()
+            {
                 let gateway = Arc::clone(&context);
                 context.supervisor.spawn("refused TCP client", async move {
                     gateway.shutdown.pause(REFUSED_PAUSE).await;
-                    drop((stream, place));
+                    drop((stream, place, file));
                 });
             }
         }

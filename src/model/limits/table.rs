@@ -36,6 +36,8 @@ pub enum Source {
     QueueOption(&'static str),
     /// The memory that the topics leave.
     Memory,
+    /// The limit of the process's open files.
+    Files,
 }
 
 /// The description of a limit.
@@ -138,7 +140,7 @@ limits! {
     HttpSessions = "http_sessions", Item("node"), Fixed(1_024),
         "HTTP clients that are logging in or are busy backends", "retry later";
     Logins = "logins", Item("node"), Fixed(1_024),
-        "logins in progress (about a ninth of them from one address)", "retry later";
+        "logins with a password in progress, and as many others (a ninth of them from one address)", "retry later";
     PasswordChecks = "password_checks", Item("address"), Fixed(256),
         "waiting password checks", "retry later, or log in with tokens";
     HttpRequestRate = "http_request_rate", Principal, Fixed(2_000),
@@ -171,6 +173,8 @@ limits! {
         "shared groups (of up to 40 members) that can match one name", "close unused sessions";
     Connections = "connections", NodePool, Setting("limits.connections"),
         "connections", "close unused connections";
+    OpenFiles = "open_files", NodePool, Files,
+        "TCP connections", "close unused connections";
     ConnectionMemory = "connection_memory", NodePool, Memory,
         "connections", "close unused connections";
     HttpBytes = "http_bytes", NodePool, Memory,
@@ -305,6 +309,7 @@ impl fmt::Display for Exceeded {
             Source::Quota => to.write_str(", or raise the quota in the security rules"),
             Source::QueueOption(option) => write!(to, ", or raise {option}"),
             Source::Memory => to.write_str(", or give the nodes more memory"),
+            Source::Files => to.write_str(", or raise the node's limit of open files (ulimit -Hn)"),
         }
     }
 }

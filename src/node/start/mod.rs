@@ -167,6 +167,7 @@ pub(super) async fn build(
     let limits = GatewayLimits {
         mqtt: settings.mqtt.clone(),
         rebalance: settings.client.rebalance,
+        files: part_settings::file_plan(),
         ..settings.limits.into()
     };
     let start = || {

@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use quorate_storage::Disk;
 use quorate_storage::index::{IndexLocation, MemoryStore};
+use rustix::process::{Resource, getrlimit};
 
 use super::Setup;
 use crate::Retention;
 use quorate_domain::id::NodeId;
 use quorate_domain::limits::FairShare;
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_gateway::context::file_plan::FilePlan;
 use quorate_replication::local::LocalLogSettings;
 use quorate_replication::{
     Formation, PeerSettings, ReplicationSettings, Switches, Timing, Waiting,
@@ -139,14 +141,16 @@ pub(super) fn timing(cluster: &ClusterSettings) -> Timing {
 /// Room for connections that have not logged in, or were refused. It is twice what the limits of addresses admit without delay.
 const UNKNOWN_CONNECTIONS: usize = 8_192;
 
+pub(super) fn file_plan() -> FilePlan {
+    getrlimit(Resource::Nofile).current.map_or(FilePlan::UNLIMITED, FilePlan)
+}
+
 pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
     EndpointLimits {
         // The gateway applies the limit itself, once it knows who a client is.
         connections_max: FairShare::above(settings.limits.connections.into()).capacity() as usize
             + UNKNOWN_CONNECTIONS,
-        files_max: rustix::process::getrlimit(rustix::process::Resource::Nofile)
-            .current
-            .map_or(usize::MAX, |files| files as usize),
+        files_max: file_plan().connections_max() as usize,
         proxies: settings.client.proxies.clone(),
         trusted_proxies: quorate_transport::TrustedProxies {
             proxy_protocol: settings.client.proxy_protocol.clone(),

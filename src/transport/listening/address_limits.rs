@@ -101,9 +101,10 @@ impl AddressLimits {
         }
     }
 
-    /// Whether an address has half of the unauthenticated connections that it may have.
-    pub(super) fn is_half_full(&self, network: IpAddr) -> bool {
-        self.open.get(&network).is_some_and(|open| 2 * open / QUIC_WEIGHT >= self.open_max())
+    /// Whether an address has half of the unauthenticated connections that it may have, or as many as there are free files.
+    pub(super) fn is_half_full(&self, network: IpAddr, free_files: usize) -> bool {
+        (self.open.get(&network))
+            .is_some_and(|open| 2 * open / QUIC_WEIGHT >= self.open_max() || *open >= free_files)
     }
 
     fn open_max(&self) -> usize {

@@ -9,6 +9,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::address_limits::{AddressLimits, AddressState, Carrier, network_of};
 use super::client_verifier::{ClientCertificate, ClientVerifier};
+use super::open_files::{OpenFile, OpenFiles};
 use super::proxies::{TrustedProxies, is_listed};
 use crate::profile::PACKET_BYTES_MAX;
 use quorate_model::limits::{ClientClass, Demand, FairShare};
@@ -23,7 +24,7 @@ const FEW_QUEUED: u64 = 512;
 pub struct EndpointLimits {
     /// Connections, half-open ones included; further ones are refused.
     pub connections_max: usize,
-    /// The limit of the process's open files. Waiting TCP connections take only a part of the free ones.
+    /// The open files that TCP connections may take.
     pub files_max: usize,
     /// Number of handshakes under way from which on an address must be validated (QUIC retry). Must be
     /// less than the layer above accepts at once, or forged addresses alone could fill it.
@@ -61,7 +62,7 @@ impl Default for EndpointLimits {
 pub(crate) struct ConnectionLimits {
     pub(super) limits: EndpointLimits,
     pub(super) connections: AtomicUsize,
-    tcp_connections: AtomicUsize,
+    files: OpenFiles,
     pub(super) half_open: AtomicUsize,
     address_limits: Mutex<AddressLimits>,
     queues: NetworkQueues,
@@ -80,7 +81,7 @@ impl ConnectionLimits {
     pub(super) fn new(limits: EndpointLimits) -> Self {
         Self {
             connections: AtomicUsize::new(0),
-            tcp_connections: AtomicUsize::new(0),
+            files: OpenFiles::new(limits.files_max),
             half_open: AtomicUsize::new(0),
             address_limits: Mutex::new(AddressLimits::new(limits.unauthenticated_per_address_max)),
             queues: NetworkQueues::new(usize::MAX),
@@ -109,7 +110,13 @@ impl ConnectionLimits {
     }
 
     pub(super) fn is_half_full(&self, address: SocketAddr) -> bool {
-        self.network(address).is_some_and(|network| self.address_limits().is_half_full(network))
+        self.network(address)
+            .is_some_and(|network| self.address_limits().is_half_full(network, self.files.free()))
+    }
+
+    /// A file for a socket that has no permit, unless files are scarce.
+    pub(super) fn spare_file(&self) -> Option<OpenFile> {
+        self.files.take().filter(|_| self.files.free() > self.limits.files_max / 2)
     }
 
     /// A permit for a QUIC connection from this address, if the limit of the endpoint allows one.
@@ -147,10 +154,8 @@ impl ConnectionLimits {
     /// Addresses share half of the node's room for further connections. The users of one address cannot be distinguished yet, so
     /// a lower limit for the address would refuse the neighbours of a fleet.
     fn may_queue(&self, network: Option<IpAddr>) -> bool {
-        let left =
-            |most: usize, open: &AtomicUsize| most.saturating_sub(open.load(Ordering::Relaxed));
-        let free = left(self.limits.connections_max, &self.connections)
-            .min(left(self.limits.files_max, &self.tcp_connections));
+        let open = self.connections.load(Ordering::Relaxed);
+        let free = self.limits.connections_max.saturating_sub(open).min(self.files.free());
         let [total, own] =
             [self.queues.waiting(), self.queues.waiting_of(network)].map(|it| it as u64);
         let room = total.saturating_add(free as u64);
@@ -165,14 +170,15 @@ impl ConnectionLimits {
         network: Option<IpAddr>,
         carrier: Carrier,
     ) -> Option<ConnectionPermit> {
+        let file = if carrier == Carrier::Tcp { Some(self.files.take()?) } else { None };
         let taken = self.connections.fetch_add(1, Ordering::Relaxed);
-        self.tcp_connections.fetch_add((carrier == Carrier::Tcp).into(), Ordering::Relaxed);
         let permit = ConnectionPermit {
             connection_limits: Arc::clone(self),
             half_open: false,
             network,
             proxied: OnceLock::new(),
             carrier,
+            _file: file,
             is_unauthenticated: AtomicBool::new(false),
         };
         // Over the limit, dropping the permit returns it.
@@ -205,6 +211,7 @@ pub struct ConnectionPermit {
     /// The network of the one client to which a reverse proxy has given the connection.
     proxied: OnceLock<IpAddr>,
     carrier: Carrier,
+    _file: Option<OpenFile>,
     is_unauthenticated: AtomicBool,
 }
 
@@ -274,6 +281,12 @@ impl ConnectionPermit {
         }
     }
 
+    /// Whether the connection is an open file.
+    #[must_use]
+    pub fn is_tcp(&self) -> bool {
+        self.carrier == Carrier::Tcp
+    }
+
     /// The network that limits apply to.
     #[must_use]
     pub fn network(&self) -> Option<IpAddr> {
@@ -312,9 +325,7 @@ impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.handshake_done();
         self.authenticated();
-        let limits = &self.connection_limits;
-        limits.connections.fetch_sub(1, Ordering::Relaxed);
-        limits.tcp_connections.fetch_sub((self.carrier == Carrier::Tcp).into(), Ordering::Relaxed);
+        self.connection_limits.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -404,6 +415,19 @@ mod tests {
         let limits = Arc::new(ConnectionLimits::new(limits));
         let waiting: Vec<_> = std::iter::from_fn(|| limits.proxy_permit()).collect();
         assert_eq!(waiting.len(), 3);
+    }
+
+    #[test]
+    fn an_address_leaves_some_of_the_last_files_and_nobody_exceeds_them() {
+        let limits = EndpointLimits { files_max: 128, ..EndpointLimits::default() };
+        let limits = Arc::new(ConnectionLimits::new(limits));
+        let address = "10.0.0.1:1".parse().unwrap();
+        let direct = || limits.tcp_permit(address).filter(|_| !limits.is_half_full(address));
+        let _direct: Vec<_> = std::iter::from_fn(direct).collect();
+        let _queued: Vec<_> = std::iter::from_fn(|| limits.enqueue(address)).collect();
+        let others: Vec<_> = std::iter::from_fn(|| limits.proxy_permit()).collect();
+        assert_eq!((others.len(), limits.files.free()), (17, 0));
+        assert!(limits.permit(address).is_some(), "QUIC needs no file");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! | `initial_packets.rs` | the rate of Initial packets that reach the QUIC library |
 //! | `packet_queue.rs` | the queue in which they wait, fair between networks |
 //! | `connection_limits.rs` | the number of connections |
+//! | `open_files.rs` | the files that TCP connections take |
 //! | `address_limits.rs` | unauthenticated connections and faults of one address |
 //! | `shared_port.rs` | the datagrams that wait to pass from one worker's socket to another |
 //! | `link_port.rs` | the datagrams that wait to pass from a call link's socket to the mesh's socket |
@@ -17,6 +18,7 @@ mod datagrams;
 mod device_certificate;
 mod initial_packets;
 mod link_port;
+mod open_files;
 mod packet_queue;
 mod proxies;
 mod server_tls;
@@ -41,6 +43,7 @@ pub use self::connection_limits::{ConnectionPermit, EndpointLimits, QueuedConnec
 pub use self::device_certificate::{Device, DeviceChain, DeviceRefusal, check_device_authority};
 use self::initial_packets::InitialPacketLimiter;
 pub use self::link_port::{LinkDialer, LinkPath, LinkPort};
+pub use self::open_files::OpenFile;
 pub use self::proxies::{ForwardedHeader, TrustedProxies};
 pub use self::server_tls::ServerTls;
 use self::shared_port::SOCKETS_MAX;
@@ -227,6 +230,12 @@ impl Endpoint {
     #[must_use]
     pub fn permit_for_proxy(&self) -> Option<ConnectionPermit> {
         self.connection_limits.proxy_permit()
+    }
+
+    /// A file for a refused TCP connection that stays open for a moment. `None` if files are scarce.
+    #[must_use]
+    pub fn spare_file(&self) -> Option<OpenFile> {
+        self.connection_limits.spare_file()
     }
 
     /// The proxies that may name their clients.

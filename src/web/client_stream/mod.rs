@@ -2,9 +2,7 @@
 
 pub(crate) mod idle;
 pub(crate) mod request_memory;
-pub(crate) mod stream_table;
 
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -17,13 +15,12 @@ use tokio::time::Instant;
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
-use quorate_domain::limits::{ClientClass, Limit};
+use quorate_domain::limits::Limit;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::admission::{ConnectionKind, ConnectionSlot};
 use quorate_gateway::tcp::REFUSED_PAUSE;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
-use quorate_runtime::memory::Holder;
 use quorate_runtime::supervisor::Placement;
 use quorate_transport::ConnectionPermit;
 
@@ -50,6 +47,7 @@ pub(super) struct ClientConnection {
     request_line: Arc<Semaphore>,
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
+    is_http2: AtomicBool,
     /// Counts it for the principal of its first request.
     slot: OnceLock<ConnectionSlot>,
     gives_way: Arc<Notify>,
@@ -71,6 +69,7 @@ impl ClientConnection {
             request_places: Arc::new(Semaphore::new(request_memory::PLACES)),
             request_line: Arc::new(Semaphore::new(request_memory::LINE_BYTES)),
             reads_last: AtomicBool::new(false),
+            is_http2: AtomicBool::new(false),
             slot: OnceLock::new(),
             gives_way: Arc::default(),
             _placement: Placement::default(),
@@ -80,6 +79,10 @@ impl ClientConnection {
     /// The connection counts towards the load of this worker.
     pub(super) fn placed(self, placement: Placement) -> Self {
         Self { _placement: placement, ..self }
+    }
+
+    pub(super) fn begin_http2(&self) {
+        self.is_http2.store(true, Ordering::Relaxed);
     }
 
     /// A request has begun. `reads_last`: its client may read nothing of the answer before it has sent everything. That holds
@@ -107,21 +110,16 @@ impl ClientConnection {
             // A session can end at any moment, and its connection must count all the same.
             let (principal, roles) =
                 view.session(session).map(|it| (it.principal(), it.roles())).unwrap_or_default();
-            let slot = gateway.take_slot(principal, roles, ConnectionKind::Requests, false);
+            let kind = match self.is_http2.load(Ordering::Relaxed) {
+                true => ConnectionKind::ParallelRequests,
+                false => ConnectionKind::Requests,
+            };
+            let slot = gateway.take_slot(principal, roles, kind, false);
             let slot = slot.inspect_err(|_| self.refuse())?;
             let gives_way = Arc::clone(&self.gives_way);
             self.slot.get_or_init(|| slot).ends_by(gateway, move || gives_way.notify_one());
         }
         Ok(())
-    }
-
-    /// Who is charged for memory that no login of a request accounts for: the principal of the connection, or else the address.
-    fn holder(&self, client: IpAddr) -> Holder {
-        self.slot.get().map_or_else(|| address_holder(client), ConnectionSlot::holder)
-    }
-
-    fn give_way(&self) {
-        self.gives_way.notify_one();
     }
 
     /// Completes when the node needs the memory of the connection.
@@ -204,11 +202,6 @@ impl ClientConnection {
             tokio::time::sleep(IDLE_TIMEOUT).await;
         }
     }
-}
-
-/// No principal has a name that begins with a zero byte.
-fn address_holder(client: IpAddr) -> Holder {
-    Holder { class: ClientClass::EndUser, principal: format!("\0{client}").into() }
 }
 
 /// The watcher of a client's stream. It holds the connection's permit.

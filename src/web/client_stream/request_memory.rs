@@ -1,8 +1,8 @@
 //! Counts the parallel requests of an HTTP/2 connection until their responses have been sent.
 //!
-//! From its arrival, a request counts for the principal of its connection, or else for the client's address. A route that serves
-//! topics charges the principal of the request instead, before it acts. If that share is used up, the requests of a connection take
-//! turns at a few places. Only a response without a body cannot be left unread, so that is the last resort.
+//! A request counts for the client's address from its arrival. A route that serves topics charges its principal instead, before it
+//! acts. If somebody else at that address has used its share, the requests of a connection take turns at a few places. Only a
+//! response without a body cannot be left unread, so that is the last resort.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -18,13 +18,13 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::stream_table::{OpenStream, StreamTable};
-use super::{ClientConnection, address_holder};
+use super::ClientConnection;
 use crate::problem::Problem;
-use quorate_domain::limits::Exceeded;
+use quorate_domain::limits::{ClientClass, Exceeded};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::memory_claim::MemoryClaim;
 use quorate_protocol::ErrorCode;
+use quorate_runtime::memory::Holder;
 
 /// A request with its task, and the pieces of its response that wait in the connection.
 const REQUEST_BYTES: usize = 64 * 1024;
@@ -39,7 +39,7 @@ pub(super) const PLACES: usize = 4;
 pub(super) const LINE_BYTES: usize = 96 * 1024;
 /// The same limit for all connections together.
 pub(crate) const ALL_LINES_BYTES: usize = 2 * 1024 * 1024;
-const TURN_TIMEOUT: Duration = Duration::from_millis(500);
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handlers find it among the extensions of a request over HTTP/2.
 #[derive(Debug)]
@@ -47,8 +47,6 @@ pub(crate) struct RequestMemory {
     /// The most of the request's body that can arrive unread.
     window_bytes: usize,
     cover: Mutex<Cover>,
-    /// It is dropped after the cover, whose memory can then hold the row.
-    _stream: Option<OpenStream>,
 }
 
 /// What a request counts for.
@@ -56,7 +54,7 @@ pub(crate) struct RequestMemory {
 enum Cover {
     Connection { _only_request: OwnedSemaphorePermit },
     Principal { _claim: MemoryClaim },
-    Client(MemoryClaim),
+    Address(MemoryClaim),
     Place { _place: OwnedSemaphorePermit },
     Line { _bytes: (OwnedSemaphorePermit, OwnedSemaphorePermit), exceeded: Exceeded },
 }
@@ -67,10 +65,9 @@ struct Counted<T> {
 }
 
 impl RequestMemory {
-    /// Counts a request that has just arrived. The connection of a reverse proxy has no `table`, and no principal.
+    /// Counts a request that has just arrived.
     pub(crate) fn admit(
         connection: &ClientConnection,
-        table: Option<&Arc<StreamTable>>,
         all_lines: &Arc<Semaphore>,
         gateway: &Arc<GatewayContext>,
         client: IpAddr,
@@ -80,10 +77,8 @@ impl RequestMemory {
         let take = |semaphore, count: usize| {
             Semaphore::try_acquire_many_owned(Arc::clone(semaphore), count as u32).ok()
         };
-        let of_client = || {
-            let holder =
-                table.map_or_else(|| address_holder(client), |_| connection.holder(client));
-            let mut claim = MemoryClaim::new(gateway, holder);
+        let of_address = || {
+            let mut claim = MemoryClaim::new(gateway, address_holder(client));
             claim.resize(UNCHARGED_BYTES + head_bytes + window_bytes).map(|()| claim)
         };
         let cover = if let Some(permit) = take(&connection.free_request, 1) {
@@ -91,19 +86,13 @@ impl RequestMemory {
         } else if let Some(permit) = take(&connection.request_places, 1) {
             Cover::Place { _place: permit }
         } else {
-            of_client()
-                .map(Cover::Client)
-                .or_else(|exceeded| {
-                    let [own, common] = [&connection.request_line, all_lines]
-                        .map(|line| take(line, UNSTARTED_BYTES + head_bytes));
-                    own.zip(common)
-                        .map(|bytes| Cover::Line { _bytes: bytes, exceeded })
-                        .ok_or(exceeded)
-                })
-                .inspect_err(|_| table.into_iter().for_each(|it| it.refuse()))?
+            of_address().map(Cover::Address).or_else(|exceeded| {
+                let [own, common] = [&connection.request_line, all_lines]
+                    .map(|line| take(line, UNSTARTED_BYTES + head_bytes));
+                own.zip(common).map(|bytes| Cover::Line { _bytes: bytes, exceeded }).ok_or(exceeded)
+            })?
         };
-        let stream = table.map(StreamTable::open);
-        Ok(Arc::new(Self { window_bytes, cover: Mutex::new(cover), _stream: stream }))
+        Ok(Arc::new(Self { window_bytes, cover: Mutex::new(cover) }))
     }
 
     /// Waits until the request may begin.
@@ -115,14 +104,14 @@ impl RequestMemory {
         Ok(())
     }
 
-    /// Counts the request by an empty claim of its principal.
-    pub(crate) fn charge(&self, mut claim: MemoryClaim) -> Result<(), Problem> {
-        let mut cover = self.cover();
-        if !matches!(*cover, Cover::Connection { .. } | Cover::Principal { .. }) {
+    /// Counts the request by an empty claim of its principal. The requests of a principal with little room take turns.
+    pub(crate) async fn charge(&self, mut claim: MemoryClaim) -> Result<(), Problem> {
+        if !matches!(*self.cover(), Cover::Connection { .. } | Cover::Principal { .. }) {
             claim
-                .resize(REQUEST_BYTES + self.window_bytes)
+                .resize_soon(REQUEST_BYTES + self.window_bytes)
+                .await
                 .map_err(|exceeded| Problem::new(ErrorCode::TooManyRequests, exceeded))?;
-            *cover = Cover::Principal { _claim: claim };
+            *self.cover() = Cover::Principal { _claim: claim };
         }
         Ok(())
     }
@@ -132,7 +121,7 @@ impl RequestMemory {
         if response.body().is_end_stream() {
             return response;
         }
-        if let Cover::Client(claim) = &mut *self.cover() {
+        if let Cover::Address(claim) = &mut *self.cover() {
             let _cannot_fail = claim.resize(SMALL_RESPONSE_BYTES);
         }
         response.map(|content| Body::new(Counted { content, memory: self }))
@@ -141,6 +130,11 @@ impl RequestMemory {
     fn cover(&self) -> MutexGuard<'_, Cover> {
         self.cover.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// No principal has a name that begins with a zero byte.
+pub(crate) fn address_holder(client: IpAddr) -> Holder {
+    Holder { class: ClientClass::EndUser, principal: format!("\0{client}").into() }
 }
 
 /// The response to a request for which there is no room.

@@ -178,7 +178,7 @@ async fn open(
     open_in_turn(
         &context.gateway,
         &asked.client,
-        (login_key(&hello.credentials), &user.name),
+        (&hello, (login_key(&hello.credentials), &user.name)),
         RECORDS,
         ConnectionKind::EventStream,
         parts.closed(),
@@ -195,7 +195,7 @@ async fn serve(
     begun: Begun,
     parts: mpsc::Sender<Bytes>,
 ) -> Result<(), (Begun, Problem)> {
-    let permit = match admit(context, &session, &asked) {
+    let permit = match admit(context, &session, &asked).await {
         Ok(admitted) => admitted,
         Err(problem) => {
             let _nobody_reads_it = session.end(End::Goodbye);
@@ -258,18 +258,20 @@ async fn superseded(context: &WebContext, ticket: Option<Redeemed>) {
 }
 
 /// Whether the principal of a session may have one more stream.
-fn admit(
+async fn admit(
     context: &WebContext,
     session: &Session,
     asked: &Asked,
 ) -> Result<OwnedSemaphorePermit, Problem> {
     let (gateway, now) = (&context.gateway, context.gateway.clock.now());
-    let view = gateway.replication.view();
-    let principal = view.session(session.id()).map(Record::principal).unwrap_or_default();
-    let account = context.pool.account(principal, &asked.client, now);
+    let account = {
+        let view = gateway.replication.view();
+        let principal = view.session(session.id()).map(Record::principal).unwrap_or_default();
+        context.pool.account(principal, &asked.client, now)
+    };
     account.take(Taken::Request, now)?;
     if let Some(memory) = &asked.memory {
-        memory.charge(MemoryClaim::new(gateway, session.buffers().holder()))?;
+        memory.charge(MemoryClaim::new(gateway, session.buffers().holder())).await?;
     }
     account
         .open_stream()

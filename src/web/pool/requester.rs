@@ -101,7 +101,7 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
             connection.authenticated();
         }
         if let Some(memory) = parts.extensions.get::<Arc<RequestMemory>>() {
-            memory.charge(requester.claim()?)?;
+            memory.charge(requester.claim()?).await?;
         }
         Ok(requester)
     }

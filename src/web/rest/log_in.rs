@@ -264,9 +264,9 @@ async fn check(
 ) -> Result<Authenticated, Problem> {
     let gateway = &context.gateway;
     let patience = gateway.limits.handshake_timeout;
-    let permit =
-        gateway.permits.handshakes.take_in_turn(client, login_key(credentials), patience).await;
-    let permit = permit.ok_or_else(|| gateway.permits.handshakes.refusal())?;
+    let logins = gateway.permits.logins_with(credentials);
+    let permit = logins.take_in_turn(client, login_key(credentials), patience).await;
+    let permit = permit.ok_or_else(|| logins.refusal())?;
     let (web, from, credentials) = (Arc::clone(context), client.clone(), credentials.clone());
     let checking = async move {
         let shown = Box::pin(authenticate(&web.gateway, &from, &credentials)).await;

@@ -11,7 +11,8 @@ When one of these limits refuses a command or a client, the error text gives its
 `quorate_limit_refusals_total` counts the refusals by name. The [error code](errors.md) is `TooMany` (208) for a command, and
 `TooManySessions` (508) for a login, but `StateLimit` (515) for `session_bytes`, `TooManyKeys` (328) for `idempotency_keys`
 and `QuotaExceeded` (324) for `branch_quota`.
-Reads and HTTP requests get `TooManyRequests` (106), and can be repeated later. The exception is `http_sessions` (508).
+Reads and HTTP requests get `TooManyRequests` (106), and can be repeated later. The exceptions are `http_sessions` (508),
+and `logins` and `password_checks`, which give the retryable `Overloaded` (502).
 MQTT 5 clients get the reason 0x97 (Quota exceeded).
 
 A *shared* limit has a [reserve for small users, backends and administrators](../secure/fair-shares.md).
@@ -27,6 +28,7 @@ fn line(limit: &Limit) -> String {
         Source::Rule => "[by role](../secure/fair-shares.md#limit-each-user)".to_owned(),
         Source::QueueOption(option) => format!("[`{option}`](../operate/queues.md#full-queues)"),
         Source::Quota => "[by rule](../secure/quotas.md)".to_owned(),
+        Source::Files => "[by `ulimit -Hn`](limits.md#per-node)".to_owned(),
         Source::Memory => "[by memory](../operate/sizing.md#memory)".to_owned(),
     };
     let shared =

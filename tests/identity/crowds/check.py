@@ -1,6 +1,6 @@
 """Checks that crowds of end users take neither the share of others nor more memory than a node has.
 
-It needs Linux, openssl and 16,384 file descriptors, and uses 30 ports. Use a release build with --full.
+It needs Linux, openssl, prlimit and 16,384 file descriptors, and uses 30 ports. Use a release build with --full.
 """
 
 import argparse

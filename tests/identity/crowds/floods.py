@@ -4,11 +4,11 @@ import asyncio
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 from crowds.clients import Mqtt
-from crowds.http2 import CLOSED, GROWTH_MIB_MAX, HEADERS, WIDE_WINDOW, restart_with_tls, send_requests
+from crowds.http2 import GROWTH_MIB_MAX, HEADERS, RESET, WIDE_WINDOW, restart_with_tls, send_requests
 from crowds.nodes import Checks, Cluster
 from crowds.shares import SMALL_NODE
 
@@ -16,6 +16,8 @@ from crowds.shares import SMALL_NODE
 CONNECTIONS, STREAMS = 60, 100
 MANY_CONNECTIONS = 200
 BURST = 5_000
+# They are more than the logins in progress of one address, but fewer than its unauthenticated connections.
+GUESSES = 400
 # They are more than the 512 unauthenticated connections of one address.
 CLONES, CLONES_S = 600, 8
 # In a common queue, the neighbour would wait for most of the flood. A share does not depend on the machine's speed.
@@ -28,11 +30,10 @@ async def open_streams(cluster: Cluster, writers: list[asyncio.StreamWriter]) ->
     reader, writer = await send_requests(cluster, "/v1/events?select=news", token, WIDE_WINDOW)
     writers.append(writer)
     answered = 0
-    with suppress(*CLOSED):
-        while answered < STREAMS:
-            head = await reader.readexactly(9)
-            await reader.readexactly(int.from_bytes(head[:3]))
-            answered += head[3] == HEADERS
+    while answered < STREAMS:
+        head = await reader.readexactly(9)
+        await reader.readexactly(int.from_bytes(head[:3]))
+        answered += head[3] in (HEADERS, RESET)
 
 
 async def check_neighbour(cluster: Cluster, flood: asyncio.Future[Any]) -> None:
@@ -84,6 +85,25 @@ async def cloned_devices(cluster: Cluster) -> None:
         clone.close()
 
 
+async def password_flood(cluster: Cluster) -> None:
+    """A login with a token does not wait for the password checks of its address."""
+    guessers = [Mqtt(cluster, f"guesser{number}") for number in range(GUESSES)]
+    cluster.secrets |= {guesser.name: "a wrong password" for guesser in guessers}
+    cluster.secret("ann")
+    logins = [asyncio.create_task(guesser.log_in()) for guesser in guessers]
+    await asyncio.wait(logins, return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.sleep(0.5)
+    with closing(Mqtt(cluster, "ann")) as neighbour:
+        await neighbour.log_in()
+    answered = sum(login.done() for login in logins)
+    for login in logins:
+        login.cancel()
+    await asyncio.gather(*logins, return_exceptions=True)
+    for guesser in guessers:
+        guesser.close()
+    assert answered < GUESSES * WAITED_SHARE_MAX, f"the neighbour has waited for {answered} password checks"
+
+
 async def connection_burst(cluster: Cluster) -> None:
     """Thousands of connections from the neighbour's address have not sent their login yet."""
     neighbour = Mqtt(cluster, "ann")
@@ -96,6 +116,7 @@ async def connection_burst(cluster: Cluster) -> None:
 
 CHECKS: Checks = {
     "connection_burst": (connection_burst, {}),
+    "password_flood": (password_flood, {}),
     "login_flood": (login_flood, {}),
     "request_flood": (request_flood, SMALL_NODE),
     "cloned_devices": (cloned_devices, {}),

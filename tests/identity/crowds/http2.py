@@ -4,21 +4,19 @@ import asyncio
 import base64
 import ssl
 from collections import Counter, defaultdict
-from contextlib import suppress
 
 from crowds.clients import Mqtt
 from crowds.nodes import Checks, Cluster
 from crowds.shares import SMALL_NODE
 
-DATA, HEADERS, SETTINGS, WINDOW_UPDATE = 0, 1, 4, 8
+DATA, HEADERS, RESET, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
+MAX_CONCURRENT_STREAMS = 3
 END_STREAM, END_OF_REQUEST = 1, 5
 WIDE_WINDOW = 1 << 24
-CONSOLE_FILES = 30
 LARGE_BYTES = 130_000
 STREAMS, CONNECTIONS, SESSIONS = 120, 30, 600
-# The rows of so few requests are part of the cost of a connection.
-FEW_STREAMS = 12
-CLOSED = (asyncio.IncompleteReadError, ConnectionError)
+# Every connection may have so many parallel requests.
+FEW_STREAMS = 16
 # The node has 64 MiB for connections. Without a limit, these responses take three times as much.
 GROWTH_MIB_MAX = 110
 
@@ -65,22 +63,25 @@ async def read_bodies(reader: asyncio.StreamReader, count: int) -> list[bytes]:
 
 
 async def console_loads(cluster: Cluster) -> None:
-    """A browser at the address of the greedy user asks for many files at once."""
-    reader, writer = await send_requests(cluster, "/console/app.mjs", ["none"] * CONSOLE_FILES, WIDE_WINDOW)
-    loaded = sum(b"import " in body for body in await read_bodies(reader, CONSOLE_FILES))
+    """A browser at the address of the greedy user asks for as many files as it may, and another user reads in parallel."""
+    reader, writer = await send_requests(cluster, "/console/app.mjs", ["none"] * FEW_STREAMS, WIDE_WINDOW)
+    loaded = sum(b"import " in body for body in await read_bodies(reader, FEW_STREAMS))
     writer.close()
-    assert loaded == CONSOLE_FILES, f"only {loaded} files have arrived"
+    assert loaded == FEW_STREAMS, f"only {loaded} files have arrived"
+    reader, writer = await send_requests(cluster, "/v1/topics/medium", [cluster.authorization("bob")] * 6, WIDE_WINDOW)
+    bodies = await read_bodies(reader, 6)
+    writer.close()
+    assert [len(body) for body in bodies] == [30_000] * 6, min(bodies, key=len)[:200]
 
 
 async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -> asyncio.StreamWriter:
-    """Sends GET requests with a window of zero, and waits until they are answered or the connection is closed."""
+    """Sends GET requests with a window of zero, and waits until they are answered or refused."""
     reader, writer = await send_requests(cluster, path, authorizations, 0)
     received: Counter[int] = Counter()
-    with suppress(*CLOSED):
-        while received[HEADERS] < len(authorizations):
-            head = await reader.readexactly(9)
-            await reader.readexactly(int.from_bytes(head[:3]))
-            received[head[3]] += 1
+    while received[HEADERS] + received[RESET] < len(authorizations):
+        head = await reader.readexactly(9)
+        await reader.readexactly(int.from_bytes(head[:3]))
+        received[head[3]] += 1
     return writer
 
 
@@ -108,7 +109,7 @@ async def unread_responses(cluster: Cluster) -> None:
     restart_with_tls(cluster)
     before = cluster.take_peak_mib(0)
     token = [cluster.authorization("greedy")] * STREAMS
-    held = [await leave_unread(cluster, "/v1/topics/medium", token) for _ in range(CONNECTIONS)]
+    held = await asyncio.gather(*(leave_unread(cluster, "/v1/topics/medium", token) for _ in range(CONNECTIONS)))
     # Each user name gets a session of its own, although the token decides the principal.
     logins = (f"{number}:{cluster.secret('greedy')}".encode() for number in range(SESSIONS))
     names = [f"Basic {base64.b64encode(login).decode()}" for login in logins]
@@ -116,8 +117,8 @@ async def unread_responses(cluster: Cluster) -> None:
     growth = cluster.take_peak_mib(0) - before
     assert growth < GROWTH_MIB_MAX and cluster.refusals("http_bytes") > 0, f"the node has grown by {growth:.0f} MiB"
     await console_loads(cluster)
-    for name in cluster.users(100):
-        held.append(await leave_unread(cluster, "/v1/topics/medium", [cluster.authorization(name)] * STREAMS))
+    crowd = [[cluster.authorization(name)] * STREAMS for name in cluster.users(100)]
+    held += await asyncio.gather(*(leave_unread(cluster, "/v1/topics/medium", tokens) for tokens in crowd))
     for name in ("ann", "backend", "admin"):
         client = await Mqtt(cluster, name).log_in()
         await client.publish(name, b"served")
@@ -126,29 +127,28 @@ async def unread_responses(cluster: Cluster) -> None:
         writer.close()
 
 
-async def is_closed_after_parallel_requests(cluster: Cluster, name: str) -> bool:
-    reader, writer = await send_requests(cluster, "/v1/topics/medium", [cluster.authorization(name)] * 30, WIDE_WINDOW)
-    await read_bodies(reader, 30)
-    with suppress(TimeoutError):
-        await asyncio.wait_for(reader.read(), 4)
-    is_closed = reader.at_eof()
-    writer.close()
-    return is_closed
+async def announced_streams(reader: asyncio.StreamReader) -> int:
+    head = await reader.readexactly(9)
+    settings = await reader.readexactly(int.from_bytes(head[:3]))
+    values = {settings[at + 1]: settings[at + 2 : at + 6] for at in range(0, len(settings), 6)}
+    return int.from_bytes(values[MAX_CONCURRENT_STREAMS])
 
 
 async def idle_connections(cluster: Cluster) -> None:
-    """A connection keeps memory for as many requests as it has once had in parallel."""
-    cluster.put("medium", b"v" * 30_000, 0)
+    """A connection keeps memory for as many requests as it has once had in parallel, so only some may have many."""
     restart_with_tls(cluster)
-    token = [cluster.authorization("greedy")] * FEW_STREAMS
-    held = []
-    while cluster.refusals("http_bytes") == 0:
-        held += [await leave_unread(cluster, "/v1/topics/medium", token) for _ in range(10)]
-    names = ("greedy", "backend")
-    closed = await asyncio.gather(*(is_closed_after_parallel_requests(cluster, name) for name in names))
-    assert closed == [True, False], closed
+    held, limits = [], []
+    for _ in range(120):
+        reader, writer = await send_requests(cluster, "", [], WIDE_WINDOW)
+        held.append(writer)
+        limits.append(await announced_streams(reader))
+    assert Counter(limits) == {128: 96, FEW_STREAMS: 24}, Counter(limits)
     for writer in held:
         writer.close()
+        await writer.wait_closed()
+    reader, writer = await send_requests(cluster, "", [], WIDE_WINDOW)
+    assert await announced_streams(reader) == 128
+    writer.close()
 
 
 CHECKS: Checks = {

@@ -36,12 +36,17 @@ class Cluster(Nodes):
         super().__init__(program, first_port, count, directory)
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.variables: dict[int, dict[str, str]] = {}
+        self.launcher: list[str] = []
         self.secrets = {"admin": PASSWORD, "backend": PASSWORD}
 
     def start(self, node: int) -> None:
         with (self.directory / f"n{node + 1}.log").open("a") as log:
             self.processes[node] = subprocess.Popen(
-                [self.program, "run"], env=os.environ | self.variables[node], cwd=self.directory, stdout=log, stderr=log
+                [*self.launcher, self.program, "run"],
+                env=os.environ | self.variables[node],
+                cwd=self.directory,
+                stdout=log,
+                stderr=log,
             )
 
     def kill(self, node: int) -> None:

@@ -16,7 +16,8 @@ ROOT = Path(__file__).resolve().parents[3]
 TABLE = ROOT / "docs/reference/named-limits.md"
 # Each user may always have two connections, so the reserve of a much lower limit cannot serve a hundred users.
 CONNECTIONS = 2000
-# Both limits on connections must refuse before this number.
+FILES = 3000
+# All limits on connections must refuse before this number.
 CONNECTIONS_MAX = 3500
 ANSWER_TIMEOUT_S = 20
 WIDE_TOPICS, WIDE_GROWTH_MIB_MAX = 1000, 50
@@ -71,6 +72,15 @@ async def connections(limit: str, cluster: Cluster) -> None:
         client.close()
 
 
+async def open_files(cluster: Cluster) -> None:
+    cluster.kill(0)
+    cluster.launcher = ["prlimit", f"--nofile={FILES}"]
+    cluster.start(0)
+    cluster.until(lambda: cluster.is_ready(0))
+    await connections("open_files", cluster)
+    assert "Too many open files" not in cluster.log()
+
+
 async def buffers(cluster: Cluster) -> None:
     """The crowd begins large uploads and never finishes them."""
     beginning = p.publish("stalled", bytes(MIB), qos=1)[:20_000]
@@ -120,6 +130,7 @@ SMALL_NODE = {"limits_memory_bytes": "160MiB", "limits_state_bytes": "64MiB"}
 CHECKS: Checks = {
     "connections": (partial(connections, "connections"), {"limits_connections": str(CONNECTIONS)}),
     "connection_memory": (partial(connections, "connection_memory"), SMALL_NODE),
+    "open_files": (open_files, {}),
     "buffer_bytes": (buffers, SMALL_NODE),
     "streamed_topics": (streamed_topics, SMALL_NODE),
 }

@@ -75,8 +75,9 @@ pub(super) async fn reauthenticate(
     let Authenticated { principal, roles, properties, seen } =
         shown.map_err(|OpenRefused { code, text, retry_ms, .. }| refused(code, &text, retry_ms))?;
     if *principal != *reader.principal {
+        // The connection has its file already, if it needs one.
         context
-            .take_slot(&principal, &roles, ConnectionKind::OtherSession, false)
+            .take_slot(&principal, &roles, ConnectionKind::OtherQuicSession, false)
             .map_err(|OpenRefused { code, text, .. }| refused(code, &text, None))?;
     }
     let cluster = context.replication.view().configuration().feature_level();
