@@ -52,7 +52,7 @@ class Member:
                 return await page.log_in(reconnect_timeout_ms=300_000, **hello)
             except Refused as refusal:
                 page.close()
-                if refusal.code not in (502, 506):
+                if refusal.code not in (502, 504, 506):
                     raise
                 await asyncio.sleep(0.5)
 
