@@ -17,7 +17,7 @@ const SETTLING: Duration = Duration::from_secs(5);
 const HOLD: Duration = Duration::from_secs(60);
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Open files that a process needs beside the measured connections.
-const SPARE_FILES: usize = 500;
+const SPARE_FILES: usize = 1_000;
 /// The sessions of one principal may take half of the memory for all sessions, so they are spread over several.
 const PRINCIPALS: [&str; 4] = ["idle0", "idle1", "idle2", "idle3"];
 /// The topic to which all connections subscribe.
