@@ -26,7 +26,7 @@ pub struct Permits {
     pub handshakes: Arc<NetworkPermits>,
     /// Password checks are slow, so other logins do not queue behind them.
     password_handshakes: Arc<NetworkPermits>,
-    pub(crate) wide_tables: SharedPool,
+    pub(crate) set_aside: SharedPool,
     pub(crate) login_users: LoginUsers,
     /// For writing to a bulk stream.
     pub(crate) bulk: FairSemaphore,
@@ -55,7 +55,7 @@ impl Permits {
         Self {
             handshakes: NetworkPermits::new(limits.handshakes_max),
             password_handshakes: NetworkPermits::new(limits.handshakes_max),
-            wide_tables: SharedPool::default(),
+            set_aside: SharedPool::default(),
             login_users: LoginUsers::default(),
             bulk: FairSemaphore::new(limits.bulk_streams),
             unread_results: SharedPool::default(),

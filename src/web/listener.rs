@@ -43,7 +43,7 @@ use crate::problem::Problem;
 use crate::{socket, unread};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_gateway::context::GatewayContext;
-use quorate_gateway::context::wide_table::WideTable;
+use quorate_gateway::context::set_aside::SetAside;
 use quorate_gateway::tcp::{self, EDGE, ListenError, TcpClient, TcpPort};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::supervisor::Supervisor;
@@ -62,8 +62,11 @@ const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// Requests that one connection of HTTP/2 may have open: more than 100 by RFC 9113, 6.5.2. All pages of a browser share the
 /// connection, and each of their event streams is a request that does not end.
 const STREAMS_MAX: u32 = 128;
-/// The same for a connection that has no [`WideTable`].
+/// The same for a connection for which [`TABLE_BYTES`] could not be set aside.
 const FEW_STREAMS: u32 = 16;
+/// The protocol library has tables with a row for each open request, and never shrinks them. It cannot lower the limit of a
+/// connection later, so the memory for the rows beyond [`FEW_STREAMS`] is taken in advance.
+const TABLE_BYTES: u64 = 128 * 1024;
 /// Bytes of the body of each of them that have come and are not read.
 const UNREAD_BYTES_MAX: u32 = 64 * 1024;
 /// The same of all of them. Large bodies that wait for a place fill half of it at most, as they would otherwise keep back
@@ -212,7 +215,7 @@ impl Server {
         let mut http = http2(&gateway.supervisor, gateway.limits.body_timeout, is_refusing);
         known.begin_http2();
         let address = client.remote.ip();
-        let table = WideTable::take(gateway, &request_memory::address_holder(address));
+        let table = SetAside::take(gateway, address, TABLE_BYTES);
         // The few connections of a reverse proxy carry the requests of many clients.
         let is_proxy = self.context.endpoint.trusted_proxies().forwarded_header(address).is_some();
         if table.is_none() && !is_proxy {

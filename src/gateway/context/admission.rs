@@ -19,7 +19,7 @@ use quorate_runtime::telemetry::metrics;
 
 /// The estimated memory of a connection with the native protocol, and of any other connection.
 const NATIVE_BYTES: u64 = 48 * 1024;
-const OTHER_BYTES: u64 = 24 * 1024;
+pub(crate) const OTHER_BYTES: u64 = 24 * 1024;
 /// An HTTP/2 connection with the table for a few parallel requests.
 const HTTP2_BYTES: u64 = 48 * 1024;
 const POOLED_BYTES: u64 = 40 * 1024;
@@ -57,8 +57,8 @@ pub(crate) struct Admission {
     connections_max: u64,
     plan: MemoryPlan,
     files: FilePlan,
-    /// The memory that is set aside for [wide tables](super::wide_table).
-    pub(super) table_bytes: AtomicU64,
+    /// The memory that is set aside for [addresses](super::set_aside).
+    pub(super) aside_bytes: AtomicU64,
     journal_bytes: u64,
     /// The same as in `counts`, for readers that take no lock.
     bytes: AtomicU64,
@@ -154,7 +154,7 @@ impl Admission {
             journal_bytes: limits.journal_bytes,
             plan,
             files,
-            table_bytes: AtomicU64::new(0),
+            aside_bytes: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             is_replica: AtomicBool::new(false),
             counts: Mutex::default(),
@@ -166,8 +166,8 @@ impl Admission {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn table_bytes(&self) -> u64 {
-        self.table_bytes.load(Ordering::Relaxed)
+    pub(super) fn aside_bytes(&self) -> u64 {
+        self.aside_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_replica(&self, is_replica: bool) {
@@ -245,7 +245,7 @@ impl Admission {
             }
             _ => self.plan.connection_bytes(state_bytes),
         };
-        planned.saturating_sub(self.table_bytes())
+        planned.saturating_sub(self.aside_bytes())
     }
 
     /// The error is the memory for the connections of the class.

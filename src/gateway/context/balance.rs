@@ -24,7 +24,7 @@ impl Balance {
     pub(super) fn division(&self) -> Division {
         let usage = Usage {
             state_bytes: self.budget.state_bytes(),
-            connection_bytes: self.admission.bytes() + self.admission.table_bytes(),
+            connection_bytes: self.admission.bytes() + self.admission.aside_bytes(),
             reader_bytes: self.budget.used(),
         };
         self.plan.divide(&self.limits, usage)

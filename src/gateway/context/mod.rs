@@ -8,10 +8,10 @@ pub mod file_plan;
 pub(crate) mod heartbeats;
 mod limits;
 pub mod memory_claim;
+pub mod set_aside;
 mod shedding;
 mod shutdown;
 mod uptime;
-pub mod wide_table;
 mod worker_load;
 mod worker_turns;
 

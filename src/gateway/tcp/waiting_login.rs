@@ -2,6 +2,7 @@
 //!
 //! An address may have only a few hundred unauthenticated connections. Logins that wait for each other would take them all, and
 //! keep the other users of that address out. Once any login with the same credentials has been accepted, the principal is known.
+//! A wrong password is never accepted and slow to check, so a login with a password waits in memory that is set aside.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::SetOnce;
 
 use crate::context::GatewayContext;
-use crate::context::admission::{ConnectionKind, ConnectionSlot};
+use crate::context::admission::{ConnectionKind, ConnectionSlot, OTHER_BYTES};
+use crate::context::set_aside::SetAside;
 use crate::session::network_permits::login_key;
 use crate::session::open::ClientAddress;
 use crate::session::open::precondition::Candidate;
@@ -35,13 +37,19 @@ pub struct WaitingLogin<'a> {
     context: &'a GatewayContext,
     permit: &'a ConnectionPermit,
     key: u64,
+    has_password: bool,
     user: User,
 }
 
-/// Counts a connection for its principal, and for its address again when it is dropped.
+/// Counts a connection elsewhere, and as an unauthenticated connection of its address again when it is dropped.
 pub struct Aside<'a> {
     permit: &'a ConnectionPermit,
-    _slot: ConnectionSlot,
+    _place: Place,
+}
+
+enum Place {
+    Principal { _slot: ConnectionSlot },
+    Address { _memory: SetAside },
 }
 
 impl<'a> WaitingLogin<'a> {
@@ -56,7 +64,8 @@ impl<'a> WaitingLogin<'a> {
         let mut users = context.permits.login_users.lock();
         let (user, logins) = users.entry(key).or_default();
         *logins += 1;
-        Self { context, permit, key, user: Arc::clone(user) }
+        let has_password = !login_key(credentials).0.is_empty();
+        Self { context, permit, key, has_password, user: Arc::clone(user) }
     }
 
     /// Records who has these credentials.
@@ -73,15 +82,26 @@ impl<'a> WaitingLogin<'a> {
     pub fn step_aside(&self) -> Option<Aside<'a>> {
         let (principal, entitlement) = self.user.get()?;
         let slot = self.context.try_slot(principal, *entitlement, ConnectionKind::Requests, false);
-        let aside = Aside { permit: self.permit, _slot: slot.ok()? };
-        self.permit.authenticated();
-        Some(aside)
+        Some(self.move_to(Place::Principal { _slot: slot.ok()? }))
     }
 
-    /// Awaits a turn, and steps aside meanwhile as soon as the principal is known.
+    fn step_aside_unchecked(&self) -> Option<Aside<'a>> {
+        let network = self.permit.network().filter(|_| self.permit.has_node_room())?;
+        let memory = SetAside::take(self.context, network, OTHER_BYTES)?;
+        Some(self.move_to(Place::Address { _memory: memory }))
+    }
+
+    fn move_to(&self, place: Place) -> Aside<'a> {
+        self.permit.authenticated();
+        Aside { permit: self.permit, _place: place }
+    }
+
+    /// Awaits a turn, and steps aside meanwhile as soon as it can.
     pub async fn await_turn<T>(&self, turn: impl Future<Output = T>) -> T {
         let aside = async {
+            let unchecked = self.has_password.then(|| self.step_aside_unchecked());
             self.user.wait().await;
+            drop(unchecked);
             let _aside = self.step_aside();
             std::future::pending::<Infallible>().await
         };

@@ -281,6 +281,14 @@ impl ConnectionPermit {
         }
     }
 
+    /// Whether more than half of the node's connections and files are free.
+    #[must_use]
+    pub fn has_node_room(&self) -> bool {
+        let ConnectionLimits { limits, connections, files, .. } = &*self.connection_limits;
+        connections.load(Ordering::Relaxed) < limits.connections_max / 2
+            && files.free() > limits.files_max / 2
+    }
+
     /// Whether the connection is an open file.
     #[must_use]
     pub fn is_tcp(&self) -> bool {

@@ -133,7 +133,7 @@ impl RequestMemory {
 }
 
 /// No principal has a name that begins with a zero byte.
-pub(crate) fn address_holder(client: IpAddr) -> Holder {
+fn address_holder(client: IpAddr) -> Holder {
     Holder { class: ClientClass::EndUser, principal: format!("\0{client}").into() }
 }
 

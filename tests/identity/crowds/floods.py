@@ -16,8 +16,8 @@ from crowds.shares import SMALL_NODE
 CONNECTIONS, STREAMS = 60, 100
 MANY_CONNECTIONS = 200
 BURST = 5_000
-# They are more than the logins in progress of one address, but fewer than its unauthenticated connections.
-GUESSES = 400
+# They are more than the logins in progress of one address, and more than its unauthenticated connections.
+GUESSES = 1_500
 # They are more than the 512 unauthenticated connections of one address.
 CLONES, CLONES_S = 600, 8
 # In a common queue, the neighbour would wait for most of the flood. A share does not depend on the machine's speed.
@@ -101,7 +101,7 @@ async def password_flood(cluster: Cluster) -> None:
     await asyncio.gather(*logins, return_exceptions=True)
     for guesser in guessers:
         guesser.close()
-    assert answered < GUESSES * WAITED_SHARE_MAX, f"the neighbour has waited for {answered} password checks"
+    assert answered < GUESSES / 5, f"the neighbour has waited for {answered} password checks"
 
 
 async def connection_burst(cluster: Cluster) -> None:
