@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::context::GatewayLimits;
 use crate::context::fair_semaphore::FairSemaphore;
+use crate::context::{GatewayContext, GatewayLimits};
 use crate::session::network_permits::{NetworkPermits, login_key};
+use crate::session::open::ClientAddress;
 use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
 use crate::tcp::waiting_login::LoginUsers;
@@ -26,6 +27,8 @@ pub struct Permits {
     pub handshakes: Arc<NetworkPermits>,
     /// Password checks are slow, so other logins do not queue behind them.
     password_handshakes: Arc<NetworkPermits>,
+    /// A principal that has logged in from an address before does not queue behind the unknown names of that address.
+    repeated_handshakes: Arc<NetworkPermits>,
     pub(crate) set_aside: SharedPool,
     pub(crate) login_users: LoginUsers,
     /// For writing to a bulk stream.
@@ -55,6 +58,7 @@ impl Permits {
         Self {
             handshakes: NetworkPermits::new(limits.handshakes_max),
             password_handshakes: NetworkPermits::new(limits.handshakes_max),
+            repeated_handshakes: NetworkPermits::new(limits.handshakes_max),
             set_aside: SharedPool::default(),
             login_users: LoginUsers::default(),
             bulk: FairSemaphore::new(limits.bulk_streams),
@@ -68,19 +72,6 @@ impl Permits {
             backups: BackupSlots::default(),
             publish_rates: PublishRates::default(),
         }
-    }
-
-    /// The permits for logins with such credentials.
-    #[must_use]
-    pub fn logins_with(&self, credentials: &Credentials) -> &Arc<NetworkPermits> {
-        let (name, _) = login_key(credentials);
-        if name.is_empty() { &self.handshakes } else { &self.password_handshakes }
-    }
-
-    /// The permits for such a hello. A session resumes without a password check.
-    #[must_use]
-    pub fn logins_like(&self, hello: &Hello) -> &Arc<NetworkPermits> {
-        if hello.resume.is_some() { &self.handshakes } else { self.logins_with(&hello.credentials) }
     }
 
     /// Counts a large result of a read until its client has taken it.
@@ -115,6 +106,33 @@ impl Permits {
         let share =
             self.missing_topics.take(FairShare::doubled(MISSING_TOPICS_MAX as u64), holder, 1);
         share.ok_or_else(|| counted(Limit::MissingTopicNotices.exceeded()))
+    }
+}
+
+impl GatewayContext {
+    /// The permits for a login with these credentials.
+    #[must_use]
+    pub fn logins_with(
+        &self,
+        client: &ClientAddress,
+        credentials: &Credentials,
+    ) -> &Arc<NetworkPermits> {
+        match login_key(credentials) {
+            ("", _) => &self.permits.handshakes,
+            (name, _) if self.credentials.gate.has_logged_in(client.network, name) => {
+                &self.permits.repeated_handshakes
+            }
+            _ => &self.permits.password_handshakes,
+        }
+    }
+
+    /// The permits for this hello. A session resumes without a password check.
+    #[must_use]
+    pub fn logins_like(&self, client: &ClientAddress, hello: &Hello) -> &Arc<NetworkPermits> {
+        match hello.resume {
+            Some(_) => &self.permits.handshakes,
+            None => self.logins_with(client, &hello.credentials),
+        }
     }
 }
 

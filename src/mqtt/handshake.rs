@@ -384,7 +384,7 @@ async fn open_session(
             Identity { arrival: renewed.as_ref().unwrap_or(identity.arrival), ..identity };
         let since = context.clock.now();
         let key = login_key(&hello.credentials);
-        let logins = context.permits.logins_like(hello);
+        let logins = context.logins_like(client, hello);
         let turn = logins.take_in_turn(client, key, QUEUE_TIMEOUT);
         let permit = waiting.await_turn(turn).await;
         deadline += context.clock.since(since);

@@ -229,7 +229,7 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
 ) -> Result<Opened, OpenRefused> {
     let opening = async {
         let timeout = gateway.limits.handshake_timeout;
-        let logins = gateway.permits.logins_like(hello);
+        let logins = gateway.logins_like(client, hello);
         let permit = tokio::select! {
             biased;
             () = left => None,

@@ -82,8 +82,8 @@ pub(crate) async fn open(
     });
     // Taken only now, so that a client which sends nothing has none.
     let logins = match &first {
-        Ok(FirstMessage::Hello(hello)) => context.permits.logins_like(hello),
-        Ok(FirstMessage::Read(read)) => context.permits.logins_with(&read.credentials),
+        Ok(FirstMessage::Hello(hello)) => context.logins_like(&client, hello),
+        Ok(FirstMessage::Read(read)) => context.logins_with(&client, &read.credentials),
         Err(_) => &context.permits.handshakes,
     };
     let permit = logins.take_in_turn(&client, key, HELLO_PATIENCE).await;

@@ -140,7 +140,7 @@ limits! {
     HttpSessions = "http_sessions", Item("node"), Fixed(1_024),
         "HTTP clients that are logging in or are busy backends", "retry later";
     Logins = "logins", Item("node"), Fixed(1_024),
-        "logins with a password in progress, and as many others (a ninth of them from one address)", "retry later";
+        "logins of one kind in progress (a ninth of them from one address)", "retry later";
     PasswordChecks = "password_checks", Item("address"), Fixed(256),
         "waiting password checks", "retry later, or log in with tokens";
     HttpRequestRate = "http_request_rate", Principal, Fixed(2_000),

@@ -264,7 +264,7 @@ async fn check(
 ) -> Result<Authenticated, Problem> {
     let gateway = &context.gateway;
     let patience = gateway.limits.handshake_timeout;
-    let logins = gateway.permits.logins_with(credentials);
+    let logins = gateway.logins_with(client, credentials);
     let permit = logins.take_in_turn(client, login_key(credentials), patience).await;
     let permit = permit.ok_or_else(|| logins.refusal())?;
     let (web, from, credentials) = (Arc::clone(context), client.clone(), credentials.clone());

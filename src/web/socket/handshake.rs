@@ -44,7 +44,7 @@ pub(super) async fn open(
     let (mut hello, ticket) = hello_of(*hello, shown)?;
     let key = (login_key(&hello.credentials), &ticket, hello.resume.as_ref().map(|it| it.secret));
     // Taken only now, so that a client which sends nothing has none.
-    let logins = context.permits.logins_like(&hello);
+    let logins = context.logins_like(client, &hello);
     let Some(_permit) = logins.take_in_turn(client, key, HELLO_PATIENCE).await else {
         return Err(logins.refusal());
     };

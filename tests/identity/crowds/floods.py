@@ -86,15 +86,17 @@ async def cloned_devices(cluster: Cluster) -> None:
 
 
 async def password_flood(cluster: Cluster) -> None:
-    """A login with a token does not wait for the password checks of its address."""
+    """Neither a token nor a password that has been used at an address waits for the other password checks of that address."""
     guessers = [Mqtt(cluster, f"guesser{number}") for number in range(GUESSES)]
     cluster.secrets |= {guesser.name: "a wrong password" for guesser in guessers}
     cluster.secret("ann")
+    (await Mqtt(cluster, "admin").log_in()).close()
     logins = [asyncio.create_task(guesser.log_in()) for guesser in guessers]
     await asyncio.wait(logins, return_when=asyncio.FIRST_COMPLETED)
     await asyncio.sleep(0.5)
-    with closing(Mqtt(cluster, "ann")) as neighbour:
-        await neighbour.log_in()
+    for name in ("ann", "admin"):
+        with closing(Mqtt(cluster, name)) as neighbour:
+            await neighbour.log_in()
     answered = sum(login.done() for login in logins)
     for login in logins:
         login.cancel()

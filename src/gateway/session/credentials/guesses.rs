@@ -91,8 +91,12 @@ impl Guesses {
 
     /// The time that a guesser may have used, and still make a guess.
     fn credit(&self, guesser: Tag) -> Duration {
-        let most = if self.known.contains_key(&guesser) { KNOWN_GUESSES_MAX } else { GUESSES_MAX };
+        let most = if self.is_known(guesser) { KNOWN_GUESSES_MAX } else { GUESSES_MAX };
         GUESS_INTERVAL * (most - 1)
+    }
+
+    pub(super) fn is_known(&self, guesser: Tag) -> bool {
+        self.known.contains_key(&guesser)
     }
 
     /// The principal has logged in from the network.

@@ -110,6 +110,12 @@ impl PasswordGate {
         Ok(supervisor.complete("password in its queue", check).await.unwrap_or(Verdict::Busy))
     }
 
+    /// Whether the principal has logged in from this network with a password.
+    pub(crate) fn has_logged_in(&self, network: Option<IpAddr>, principal: &str) -> bool {
+        let guesser = self.tag(network, &[principal]);
+        lock(&self.guesses).is_known(guesser)
+    }
+
     /// How long no authentication handler may be asked about this login.
     pub(super) fn waits(&self, login: Login<'_>) -> Option<Duration> {
         let guesser = self.guesser(login)?;
