@@ -123,7 +123,7 @@ impl LocalLog {
     ) -> Result<Self, LocalLogError> {
         let LocalLogSettings { disk, replicated, feature_level, retention, .. } = settings;
         let (dir, group) = (settings.dir.join("local"), supervisor.group("local log"));
-        let reserve = Reserve::of(&disk, &dir, retention.segment_bytes);
+        let mut reserve = Reserve::of(&disk, &dir, retention.segment_bytes);
         let count = || std::future::ready(LocalStart::count(&disk, &dir, settings.member));
         let start = reserve.spend_on(LocalLogError::is_disk_full, count).await?;
         let (lineage, has_begun) = (start.lineage, start.has_begun());
@@ -165,6 +165,7 @@ impl LocalLog {
             // No other node has more of it. On a full disk the next start finds the same.
             let _settled = log.clear_doubts();
         }
+        reserve.reclaim();
         let upkeep = Upkeep {
             at_start: log.next_index(),
             log,

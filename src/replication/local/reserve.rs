@@ -23,12 +23,14 @@ pub(super) struct Reserve {
     folder: Folder,
     bytes: u64,
     is_kept: bool,
+    /// The bytes that this start has released.
+    spent: u64,
 }
 
 impl Reserve {
     pub(super) fn of(disk: &Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> Self {
         let folder = Folder::existing(Arc::clone(disk), dir);
-        Self { folder, bytes: BYTES_MAX.min(segment_bytes), is_kept: false }
+        Self { folder, bytes: BYTES_MAX.min(segment_bytes), is_kept: false, spent: 0 }
     }
 
     /// Makes the file unless this run has done so, or space is short. The next call repeats a failed attempt.
@@ -41,9 +43,20 @@ impl Reserve {
         self.is_kept = file.and_then(|file| file.allocate(self.bytes)).is_ok();
     }
 
+    /// Takes back what the start has not used, because the disk may still be full at the next start.
+    pub(super) fn reclaim(&self) {
+        if self.spent > 0
+            && let Ok(free) = self.folder.disk().free_bytes(self.folder.path())
+            && let Ok(file) = self.folder.file(NAME, OpenMode::Replace)
+        {
+            // `keep` repeats a failed attempt once there is space.
+            let _short = file.allocate(self.spent.min(free));
+        }
+    }
+
     /// Repeats a step of the start that finds the disk full: at once in the space of the reserve, later when there is more.
     pub(super) async fn spend_on<T, E: Display, F: Future<Output = Result<T, E>>>(
-        &self,
+        &mut self,
         is_disk_full: impl Fn(&E) -> bool,
         mut step: impl FnMut() -> F,
     ) -> Result<T, E> {
@@ -51,6 +64,8 @@ impl Reserve {
             Err(error) if is_disk_full(&error) => {}
             result => return result,
         }
+        let file = self.folder.file(NAME, OpenMode::Read);
+        self.spent += file.and_then(|file| file.size()).unwrap_or(0);
         // Without it the start waits for space.
         let _left = self.folder.remove(NAME);
         when_there_is_space(is_disk_full, step).await

@@ -155,13 +155,15 @@ async fn a_node_that_was_killed_with_a_full_local_log_serves_replicated_topics()
             break;
         }
     }
-    running.signal("-KILL");
-    running.ends();
-    fill(&disk);
-    let running = node.start(&[]).serves();
-    let client = running.client(Patience::default()).await;
-    add(&client, "shared", TopicType::Binary).await;
-    client.set("shared", Value::Binary(b"after")).await.unwrap();
+    for restart in 0..10 {
+        running.signal("-KILL");
+        running.ends();
+        fill(&disk);
+        running = node.start(&[]).serves();
+        let client = running.client(Patience::default()).await;
+        add(&client, "shared", TopicType::Binary).await;
+        client.set("shared", Value::Binary(&[restart])).await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
