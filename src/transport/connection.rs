@@ -450,6 +450,11 @@ impl Connection {
         self.permit.as_ref().is_some_and(|permit| permit.is_tcp())
     }
 
+    /// The permit of an incoming connection.
+    pub fn permit(&self) -> Option<&ConnectionPermit> {
+        self.permit.as_deref()
+    }
+
     /// The permit of a connection whose client has chosen MQTT in the handshake.
     pub fn mqtt_permit(&self) -> Option<&ConnectionPermit> {
         let Inner::Quic(connection) = &self.inner else { return None };

@@ -290,8 +290,9 @@ impl Server {
                 if let Some(left) = connection.request_pause() {
                     gateway.shutdown.pause(left).await;
                 }
+                let permit = connection.permit();
                 let mut response = if has_host {
-                    router.call(request).await?
+                    gateway.await_login(Some(&permit), pin!(router.call(request))).await?
                 } else {
                     metrics::web_request_failed(StatusCode::BAD_REQUEST.as_u16());
                     let text = "a request must have exactly one Host header";
@@ -302,13 +303,19 @@ impl Server {
                         (connection.permit().network_of(remote), response.status().as_u16());
                     tcp::log_refused_websocket(&gateway, remote, network, status);
                 }
-                if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
+                // A client that repeats a refused request, or polls without a login, would keep its login slot for ever.
+                let makes_way =
+                    response.status() != StatusCode::SWITCHING_PROTOCOLS && permit.is_in_the_way();
+                let is_too_large = response.status() == StatusCode::PAYLOAD_TOO_LARGE;
+                if is_too_large {
                     connection.refuse();
-                    // The rest of the body would have to be read before another request. HTTP/2 has no such order.
-                    if version < Version::HTTP_2 {
-                        let last = HeaderValue::from_static("close");
-                        response.headers_mut().insert(header::CONNECTION, last);
-                    }
+                }
+                // The rest of a large body would have to be read before another request. HTTP/2 has no such order.
+                if version < Version::HTTP_2 && (makes_way || is_too_large) {
+                    let last = HeaderValue::from_static("close");
+                    response.headers_mut().insert(header::CONNECTION, last);
+                } else if makes_way {
+                    connection.retire();
                 }
                 if let Some(memory) = memory {
                     response = memory.attach(response);
@@ -393,24 +400,27 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
 ) {
     let mut stop = gateway.supervisor.stop_signal();
     let mut connection = pin!(connection);
-    let deadline = tokio::select! {
-        ended = connection.as_mut() => {
-            // A request that could not be read. Other errors are the network's.
-            if let Err(error) = ended
-                && error.is_parse()
-            {
-                metrics::web_request_failed(if error.is_parse_too_large() { 431 } else { 400 });
-                client.refuse();
+    let deadline = loop {
+        tokio::select! {
+            ended = connection.as_mut() => {
+                // A request that could not be read. Other errors are the network's.
+                if let Err(error) = ended
+                    && error.is_parse()
+                {
+                    metrics::web_request_failed(if error.is_parse_too_large() { 431 } else { 400 });
+                    client.refuse();
+                }
+                if let Some(left) = client.pause_left() {
+                    // The stream is closed when the connection is dropped, which has no more than what it has read ahead.
+                    gateway.shutdown.pause(left).await;
+                }
+                return;
             }
-            if let Some(left) = client.pause_left() {
-                // The stream is closed when the connection is dropped, which has no more than what it has read ahead.
-                gateway.shutdown.pause(left).await;
-            }
-            return;
+            () = client.stalled() => return,
+            () = client.retired() => shut_down(connection.as_mut()),
+            () = client.gives_way() => break gateway.clock.now() + GIVING_WAY_TIME,
+            () = stop.stopped() => break gateway.shutdown.stops_by(),
         }
-        () = client.stalled() => return,
-        () = client.gives_way() => gateway.clock.now() + GIVING_WAY_TIME,
-        () = stop.stopped() => gateway.shutdown.stops_by(),
     };
     shut_down(connection.as_mut());
     let _ended = tokio::time::timeout_at(deadline, connection).await;

@@ -1,5 +1,6 @@
 //! From a new connection to an open session: the first frame, and the answer to it.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -86,7 +87,8 @@ pub(crate) async fn open(
         Ok(FirstMessage::Read(read)) => context.logins_with(&client, &read.credentials),
         Err(_) => &context.permits.handshakes,
     };
-    let permit = logins.take_in_turn(&client, key, HELLO_PATIENCE).await;
+    let turn = Box::pin(logins.take_in_turn(&client, key, HELLO_PATIENCE));
+    let permit = context.await_login(connection.permit(), turn).await;
     let refusal = match first {
         Ok(_) if permit.is_none() => logins.refusal(),
         Ok(FirstMessage::Hello(hello)) => {
@@ -100,8 +102,9 @@ pub(crate) async fn open(
                 message_bytes_max: PAYLOAD_BYTES_MAX,
             };
             let left = Box::pin(async { drop(connection.closed().await) });
+            let opening = pin!(open::open_movable(context, client, &hello, front, deadline, left));
             let opened = tokio::select! {
-                opened = open::open_movable(context, client, &hello, front, deadline, left) => opened,
+                opened = context.await_login(connection.permit(), opening) => opened,
                 // Without a quorum the log gives no session; another node may.
                 () = stop.stopped() => Err(stopping()),
             };

@@ -41,15 +41,10 @@ pub struct WaitingLogin<'a> {
     user: User,
 }
 
-/// Counts a connection elsewhere, and as an unauthenticated connection of its address again when it is dropped.
+/// Counts a connection for its principal, and as an unauthenticated connection of its address again when it is dropped.
 pub struct Aside<'a> {
     permit: &'a ConnectionPermit,
-    _place: Place,
-}
-
-enum Place {
-    Principal { _slot: ConnectionSlot },
-    Address { _memory: SetAside },
+    _slot: ConnectionSlot,
 }
 
 impl<'a> WaitingLogin<'a> {
@@ -82,26 +77,18 @@ impl<'a> WaitingLogin<'a> {
     pub fn step_aside(&self) -> Option<Aside<'a>> {
         let (principal, entitlement) = self.user.get()?;
         let slot = self.context.try_slot(principal, *entitlement, ConnectionKind::Requests, false);
-        Some(self.move_to(Place::Principal { _slot: slot.ok()? }))
-    }
-
-    fn step_aside_unchecked(&self) -> Option<Aside<'a>> {
-        let network = self.permit.network().filter(|_| self.permit.has_node_room())?;
-        let memory = SetAside::take(self.context, network, OTHER_BYTES)?;
-        Some(self.move_to(Place::Address { _memory: memory }))
-    }
-
-    fn move_to(&self, place: Place) -> Aside<'a> {
+        let _slot = slot.ok()?;
         self.permit.authenticated();
-        Aside { permit: self.permit, _place: place }
+        Some(Aside { permit: self.permit, _slot })
     }
 
     /// Awaits a turn, and steps aside meanwhile as soon as it can.
     pub async fn await_turn<T>(&self, turn: impl Future<Output = T>) -> T {
         let aside = async {
-            let unchecked = self.has_password.then(|| self.step_aside_unchecked());
+            if self.has_password {
+                self.permit.give_up_login_slot(|it| SetAside::take(self.context, it, OTHER_BYTES));
+            }
             self.user.wait().await;
-            drop(unchecked);
             let _aside = self.step_aside();
             std::future::pending::<Infallible>().await
         };

@@ -1,5 +1,6 @@
 //! Limits of an endpoint's incoming connections.
 
+use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -180,6 +181,7 @@ impl ConnectionLimits {
             carrier,
             _file: file,
             is_unauthenticated: AtomicBool::new(false),
+            cover: Mutex::default(),
         };
         // Over the limit, dropping the permit returns it.
         (taken < self.limits.connections_max).then_some(permit)
@@ -213,18 +215,57 @@ pub struct ConnectionPermit {
     carrier: Carrier,
     _file: Option<OpenFile>,
     is_unauthenticated: AtomicBool,
+    /// What counts the unauthenticated connection instead of its address.
+    cover: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
 impl ConnectionPermit {
     /// The layer above has authenticated the connection.
     pub fn authenticated(&self) {
+        let mut cover = self.cover();
+        *cover = None;
         self.count_as(false);
     }
 
     /// The layer above has refused the client, and keeps the connection open for a while. Until it ends, it counts like one
     /// of an unknown client.
     pub fn refused(&self) {
-        self.count_as(true);
+        if self.cover().is_none() {
+            self.count_as(true);
+        }
+    }
+
+    /// Whether the connection holds one of its address's slots for unauthenticated connections.
+    #[must_use]
+    pub fn has_login_slot(&self) -> bool {
+        self.is_unauthenticated.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection is unauthenticated, and other clients of its address may need what it holds.
+    #[must_use]
+    pub fn is_in_the_way(&self) -> bool {
+        self.cover().is_some() || self.crowded_network().is_some()
+    }
+
+    /// Exchanges a scarce login slot for what `take_cover` gives, which is kept until the connection is authenticated or ends.
+    pub fn give_up_login_slot<T: Any + Send>(&self, take_cover: impl FnOnce(IpAddr) -> Option<T>) {
+        let mut cover = self.cover();
+        let network = self.crowded_network().filter(|_| self.has_node_room());
+        if let Some(taken) = network.and_then(take_cover) {
+            *cover = Some(Box::new(taken));
+            self.count_as(false);
+        }
+    }
+
+    /// The network of the connection's login slot, if half of that network's slots are taken.
+    fn crowded_network(&self) -> Option<IpAddr> {
+        let limits = &self.connection_limits;
+        let network = self.counted_network().filter(|_| self.has_login_slot())?;
+        limits.address_limits().is_half_full(network, limits.files.free()).then_some(network)
+    }
+
+    fn cover(&self) -> MutexGuard<'_, Option<Box<dyn Any + Send>>> {
+        self.cover.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The connection of a reverse proxy carries only this client from now on, as a WebSocket does. It waits and counts
@@ -282,8 +323,7 @@ impl ConnectionPermit {
     }
 
     /// Whether more than half of the node's connections and files are free.
-    #[must_use]
-    pub fn has_node_room(&self) -> bool {
+    fn has_node_room(&self) -> bool {
         let ConnectionLimits { limits, connections, files, .. } = &*self.connection_limits;
         connections.load(Ordering::Relaxed) < limits.connections_max / 2
             && files.free() > limits.files_max / 2
@@ -360,6 +400,29 @@ mod tests {
         }
         drop(open);
         assert_eq!(limits.address_state(address), AddressState::Allowed);
+    }
+
+    #[test]
+    fn only_scarce_login_slots_are_exchanged_for_a_cover() {
+        let limits = Arc::new(ConnectionLimits::default());
+        let address = "10.0.0.1:1".parse().unwrap();
+        let mut open: Vec<_> = (0..128).filter_map(|_| limits.permit(address)).collect();
+        open[0].give_up_login_slot(|_| None::<()>);
+        assert_eq!(limits.address_state(address), AddressState::AtLimit);
+        let cover = Arc::new(());
+        for permit in &open {
+            permit.give_up_login_slot(|_| Some(Arc::clone(&cover)));
+            permit.refused();
+        }
+        assert_eq!(open.iter().filter(|it| it.has_login_slot()).count(), 63);
+        assert_eq!(open.iter().filter(|it| it.is_in_the_way()).count(), 65);
+        open.truncate(1);
+        open[0].authenticated();
+        assert_eq!(Arc::strong_count(&cover), 1);
+        assert_eq!(
+            std::iter::from_fn(|| limits.tcp_permit(address)).collect::<Vec<_>>().len(),
+            512
+        );
     }
 
     #[tokio::test(start_paused = true)]

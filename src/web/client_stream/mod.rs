@@ -51,6 +51,7 @@ pub(super) struct ClientConnection {
     /// Counts it for the principal of its first request.
     slot: OnceLock<ConnectionSlot>,
     gives_way: Arc<Notify>,
+    retired: Notify,
     _placement: Placement,
 }
 
@@ -72,6 +73,7 @@ impl ClientConnection {
             is_http2: AtomicBool::new(false),
             slot: OnceLock::new(),
             gives_way: Arc::default(),
+            retired: Notify::new(),
             _placement: Placement::default(),
         }
     }
@@ -125,6 +127,15 @@ impl ClientConnection {
     /// Completes when the node needs the memory of the connection.
     pub(super) async fn gives_way(&self) {
         self.gives_way.notified().await;
+    }
+
+    /// Ends the connection once its open requests are answered.
+    pub(super) fn retire(&self) {
+        self.retired.notify_one();
+    }
+
+    pub(super) async fn retired(&self) {
+        self.retired.notified().await;
     }
 
     /// The right to have a body in memory; none is needed for a small one. It is not waited for: what is not read

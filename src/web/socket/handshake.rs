@@ -45,7 +45,9 @@ pub(super) async fn open(
     let key = (login_key(&hello.credentials), &ticket, hello.resume.as_ref().map(|it| it.secret));
     // Taken only now, so that a client which sends nothing has none.
     let logins = context.logins_like(client, &hello);
-    let Some(_permit) = logins.take_in_turn(client, key, HELLO_PATIENCE).await else {
+    let turn = Box::pin(logins.take_in_turn(client, key, HELLO_PATIENCE));
+    let connection = socket.connection().permit();
+    let Some(_permit) = context.await_login(Some(&connection), turn).await else {
         return Err(logins.refusal());
     };
     let (mut user, mut redeemed) = (None, None);

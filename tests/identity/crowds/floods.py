@@ -5,11 +5,12 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from typing import Any
 
-from crowds.clients import Mqtt
+from crowds.clients import Client, Http, Mqtt, WebSocket
 from crowds.http2 import GROWTH_MIB_MAX, HEADERS, RESET, WIDE_WINDOW, restart_with_tls, send_requests
-from crowds.nodes import Checks, Cluster
+from crowds.nodes import PASSWORD, Checks, Cluster
 from crowds.shares import SMALL_NODE
 
 # Together they are more than the 4,096 logins that may wait for one address.
@@ -20,6 +21,7 @@ BURST = 5_000
 GUESSES = 1_500
 # They are more than the 512 unauthenticated connections of one address.
 CLONES, CLONES_S = 600, 8
+POLLERS, POLL_S = 600, 2
 # In a common queue, the neighbour would wait for most of the flood. A share does not depend on the machine's speed.
 WAITED_SHARE_MAX = 0.5
 
@@ -85,13 +87,19 @@ async def cloned_devices(cluster: Cluster) -> None:
         clone.close()
 
 
-async def password_flood(cluster: Cluster) -> None:
+async def guess(client: Client) -> None:
+    with closing(client):
+        await client.log_in()
+        await client.subscribe("news")
+
+
+async def password_flood(kind: type[Client], cluster: Cluster) -> None:
     """Neither a token nor a password that has been used at an address waits for the other password checks of that address."""
-    guessers = [Mqtt(cluster, f"guesser{number}") for number in range(GUESSES)]
-    cluster.secrets |= {guesser.name: "a wrong password" for guesser in guessers}
+    guessers = [kind(cluster, f"guesser{number}") for number in range(GUESSES)]
+    cluster.secrets |= {guesser.name: PASSWORD for guesser in guessers}
     cluster.secret("ann")
     (await Mqtt(cluster, "admin").log_in()).close()
-    logins = [asyncio.create_task(guesser.log_in()) for guesser in guessers]
+    logins = [asyncio.create_task(guess(guesser)) for guesser in guessers]
     await asyncio.wait(logins, return_when=asyncio.FIRST_COMPLETED)
     await asyncio.sleep(0.5)
     for name in ("ann", "admin"):
@@ -101,9 +109,32 @@ async def password_flood(cluster: Cluster) -> None:
     for login in logins:
         login.cancel()
     await asyncio.gather(*logins, return_exceptions=True)
-    for guesser in guessers:
-        guesser.close()
     assert answered < GUESSES / 5, f"the neighbour has waited for {answered} password checks"
+
+
+async def refused_pollers(cluster: Cluster) -> None:
+    """Devices repeat a request with an invalid token, and keep their connections open if the node lets them."""
+
+    async def poll(answered: asyncio.Event) -> None:
+        while True:
+            reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port("web_listen", 0))
+            with closing(writer):
+                head = b""
+                while b"connection: close" not in head:
+                    writer.write(b"HEAD /v1/topics/news HTTP/1.1\r\nHost: node\r\nAuthorization: Bearer old\r\n\r\n")
+                    head = await reader.readuntil(b"\r\n\r\n")
+                    answered.set()
+                    await asyncio.sleep(POLL_S)
+
+    cluster.secret("ann")
+    answers = [asyncio.Event() for _ in range(POLLERS)]
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+        pollers = [group.create_task(poll(answered)) for answered in answers]
+        for answered in answers:
+            await answered.wait()
+        (await Mqtt(cluster, "ann").log_in()).close()
+        for poller in pollers:
+            poller.cancel()
 
 
 async def connection_burst(cluster: Cluster) -> None:
@@ -118,7 +149,10 @@ async def connection_burst(cluster: Cluster) -> None:
 
 CHECKS: Checks = {
     "connection_burst": (connection_burst, {}),
-    "password_flood": (password_flood, {}),
+    "password_flood": (partial(password_flood, Mqtt), {}),
+    "password_flood_websocket": (partial(password_flood, WebSocket), {}),
+    "password_flood_http": (partial(password_flood, Http), {}),
+    "refused_pollers": (refused_pollers, {}),
     "login_flood": (login_flood, {}),
     "request_flood": (request_flood, SMALL_NODE),
     "cloned_devices": (cloned_devices, {}),

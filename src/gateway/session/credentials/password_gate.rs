@@ -116,6 +116,11 @@ impl PasswordGate {
         lock(&self.guesses).is_known(guesser)
     }
 
+    /// Whether passwords of this network wait for a turn.
+    pub(crate) fn has_backlog(&self, network: IpAddr) -> bool {
+        self.queues.waiting_of(Some(network)) > self.passwords.running_max()
+    }
+
     /// How long no authentication handler may be asked about this login.
     pub(super) fn waits(&self, login: Login<'_>) -> Option<Duration> {
         let guesser = self.guesser(login)?;
