@@ -2,7 +2,7 @@
 //!
 //! ```sh
 //! cargo build --release
-//! cargo bench --bench transactions -- --quorate target/release/quorate
+//! cargo run --release -p transactions-bench -- --quorate target/release/quorate
 //! ```
 //!
 //! Both clusters run on loopback with their data in the same directory, and acknowledge a transaction after a majority has
@@ -57,9 +57,6 @@ struct Arguments {
     /// The first of 100 ports on loopback.
     #[arg(long, default_value_t = 17_400, value_parser = clap::value_parser!(u16).range(1..65_400))]
     base_port: u16,
-    /// Cargo passes this flag.
-    #[arg(long = "bench", hide = true)]
-    _bench: bool,
 }
 
 #[tokio::main(flavor = "current_thread")]
