@@ -236,7 +236,14 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
     warn(script, warnings);
     // A principal that may change the rules but not see them gets no hints.
     if let Ok(rules) = client.security_rules(None).await {
-        for role in unknown_roles(script, &rules.script) {
+        let mut unknown = unknown_roles(script, &rules.script);
+        // The role of a queue's workers needs no permissions.
+        if !unknown.is_empty()
+            && let Ok(queues) = client.queues().await
+        {
+            unknown.retain(|role| queues.iter().all(|it| !it.options.workers.contains(role)));
+        }
+        for role in unknown {
             let role = quoted(&role);
             output::note(format!("the role {role} has no permissions; check its name"));
         }
