@@ -34,8 +34,9 @@ pub struct Revision {
 /// The store, and how it came to be. The newest revisions are kept, and the store before them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionedStore {
-    store: SecurityStore,
-    base: SecurityStore,
+    /// Both stores are shared, because each view of the state would otherwise copy their lists of roles.
+    store: Arc<SecurityStore>,
+    base: Arc<SecurityStore>,
     revisions: Vector<Revision>,
     /// The newest version; zero before the first change.
     version: u64,
@@ -60,6 +61,7 @@ impl VersionedStore {
         version: u64,
         rights_version: u32,
     ) -> Self {
+        let (store, base) = (Arc::new(store), Arc::new(base));
         Self { store, base, revisions, version, rights_version, logins: Logins::default() }
     }
 
@@ -98,12 +100,12 @@ impl VersionedStore {
     }
 
     pub(crate) fn console_tokens_mut(&mut self) -> &mut ConsoleTokens {
-        self.store.console_tokens_mut()
+        Arc::make_mut(&mut self.store).console_tokens_mut()
     }
 
     /// Takes the quotas of other rules, without a new version.
     pub(crate) fn adopt_quotas(&mut self, other: &SecurityStore) {
-        self.store.adopt_quotas(other);
+        Arc::make_mut(&mut self.store).adopt_quotas(other);
     }
 
     /// The share of the state hash of all that has no versions.
@@ -188,11 +190,11 @@ impl VersionedStore {
     #[must_use]
     pub fn at(&self, version: u64) -> Option<SecurityStore> {
         if version == self.version {
-            return Some(self.store.clone());
+            return Some(self.store().clone());
         }
         let first = self.revisions.front()?.version;
         let wanted = (version + 1).checked_sub(first)?;
-        let mut store = self.base.clone();
+        let mut store = self.base().clone();
         for revision in self.revisions.iter().take(usize::try_from(wanted).ok()?) {
             store = result(&store, revision).ok()?;
         }
@@ -215,14 +217,14 @@ impl VersionedStore {
             self.rights_version = self.rights_version.wrapping_add(1);
         }
         self.logins.follow(&store);
-        self.store = store;
+        self.store = Arc::new(store);
         self.version = revision.version;
         self.revisions.push_back(revision);
         while self.is_over()
             && let Some(oldest) = self.revisions.pop_front()
         {
             if let Ok(base) = result(&self.base, &oldest) {
-                self.base = base;
+                self.base = Arc::new(base);
             }
         }
         Ok(())
@@ -230,14 +232,14 @@ impl VersionedStore {
 
     /// Changes the store of a cluster whose members cannot all read revisions.
     pub(crate) fn change_unversioned(&mut self, change: impl FnOnce(&mut SecurityStore)) {
-        change(&mut self.store);
-        self.base = self.store.clone();
+        change(Arc::make_mut(&mut self.store));
+        self.base = Arc::clone(&self.store);
     }
 
     /// Replaces hashes, by principal and former hash, in all versions. The history then keeps no weak hash, and its revisions
     /// still lead to the store.
     pub(crate) fn replace_hashes(&mut self, hashes: &BTreeMap<(&str, &str), &str>) {
-        for store in [&mut self.store, &mut self.base] {
+        for store in [&mut self.store, &mut self.base].map(Arc::make_mut) {
             for (&(name, former), &hash) in hashes {
                 if store.principal(name).is_some_and(|one| one.password == former) {
                     store.set_password(name.to_owned(), Some(hash.to_owned()));
@@ -271,7 +273,7 @@ impl VersionedStore {
         let (store, mut kept) = self.store.with_withdrawals(&before.store, &after.store);
         let mut next = self.clone();
         if self.version.max(after.version) == 0 {
-            next.base = store.clone();
+            next.base = Arc::new(store.clone());
         } else if !kept.is_empty() {
             let (version, script) = (self.version + 1, store.to_script().to_string().into());
             let revision = Revision {
@@ -289,8 +291,9 @@ impl VersionedStore {
             {
                 next.revisions =
                     Vector::unit(Revision { replaces: false, script: "".into(), ..revision });
-                (next.base, next.version) = (store.clone(), version);
-                *next.base.console_tokens_mut() = ConsoleTokens::default();
+                let mut base = store.clone();
+                *base.console_tokens_mut() = ConsoleTokens::default();
+                (next.base, next.version) = (Arc::new(base), version);
                 next.rights_version = self.rights_version.wrapping_add(1);
             }
         }
@@ -306,7 +309,7 @@ impl VersionedStore {
             next.logins.set_key_set(issuer, Some(keys.clone()));
         }
         next.logins.follow(&store);
-        next.store = store;
+        next.store = Arc::new(store);
         (next, kept)
     }
 
