@@ -12,6 +12,8 @@ from kit import PATIENCE, Cluster, kill_all, say, wait
 
 # In the network namespace of the test.
 PORT = 23000
+PUT_QUEUE = ("queues", "put", "billing", "--select", "?orders//")
+QUEUE_LEVEL, JOBS = 8, 1_000
 
 
 def hold_level(cluster: Cluster, level: int | None) -> None:
@@ -46,6 +48,16 @@ def has_equal_states(cluster: Cluster) -> bool:
     return len(hashes) == 1 and None not in hashes
 
 
+def check_queue(cluster: Cluster, old: str, new: str, loads: list[CounterLoad]) -> None:
+    """The values of a released client become jobs, which outlast another rolling restart."""
+    cluster.run(*PUT_QUEUE, program=new)
+    values = "".join(json.dumps({"topic": f"orders/{number}", "value": number}) + "\n" for number in range(JOBS))
+    cluster.run("topics", "load", "-", text=values, program=old)
+    restart_in_turn(cluster, new, loads)
+    queue = json.loads(cluster.run("queues", "list", "--json", program=new))
+    assert queue["waiting"] == JOBS, queue
+
+
 def check(cluster: Cluster, old: str, new: str, scratch: Path) -> None:
     cluster.start()
     cluster.ready()
@@ -61,6 +73,9 @@ def check(cluster: Cluster, old: str, new: str, scratch: Path) -> None:
         restart_in_turn(cluster, program, loads)
         wait(f"the feature level after {step}", lambda: cluster.status()["feature_level"] == (level or newest))
         say(f"{step}: feature level {level or newest}")
+        if program == new and (level or newest) < QUEUE_LEVEL:
+            cluster.run(*PUT_QUEUE, program=new, code=1)
+    check_queue(cluster, old, new, loads)
     if newest > held:
         cluster.stop("n1")
         cluster.start("n1", program=old)
