@@ -17,6 +17,5 @@ pub mod request;
 pub(crate) mod request_window;
 pub(crate) mod resume;
 pub mod service;
-mod slow_login;
 
 pub use request::translate::idempotency::request_key;

@@ -3,6 +3,7 @@
 mod forwarded;
 mod proxy_protocol;
 mod refused_handshakes;
+mod slow_login;
 mod tls;
 pub mod waiting_login;
 
