@@ -251,7 +251,8 @@ impl<'a> Reader<'a> {
     /// The missing event between the introduction of a topic without a value and its next event.
     ///
     /// Either it had no value then, and everything published later follows; or the stream had
-    /// continued on another connection, and what was published after that follows.
+    /// continued on another connection, and what was published after that follows. A session that
+    /// has just gained access is owed no earlier value if a newer one exists, but all later values.
     fn missed_first(
         &self,
         life: &'a TopicLife,
@@ -263,6 +264,10 @@ impl<'a> Reader<'a> {
         let had_none = newest.is_none_or(|(_, value)| value.is_none());
         if had_none && at > introduced && before(life, introduced, at).is_empty() {
             return &[];
+        }
+        let is_granted = self.is_denied(introduced.index.entry().saturating_sub(1), &life.path);
+        if is_granted && known.len() < life.values.len() {
+            return before(life, introduced, at);
         }
         match self.marks.moved {
             Some(moved) if newest.is_some_and(|(set, _)| *set > moved) => before(life, moved, at),
