@@ -13,6 +13,7 @@ mod planted_faults;
 use std::collections::BTreeMap;
 
 use quorate::client::{ResetReason, UnsubscribeReason};
+use quorate::domain::effect::{Effect, SessionChange};
 use quorate::domain::id::{Index, Position, TopicId};
 use quorate::domain::machine::Machine;
 use quorate::domain::security::permission::PathPermission;
@@ -251,8 +252,8 @@ impl<'a> Reader<'a> {
     /// The missing event between the introduction of a topic without a value and its next event.
     ///
     /// Either it had no value then, and everything published later follows; or the stream had
-    /// continued on another connection, and what was published after that follows. A session that
-    /// has just gained access is owed no earlier value if a newer one exists, but all later values.
+    /// continued on another connection, and what was published after that follows. A topic that
+    /// a command of others has given to the session lacks its earlier value if a newer one exists, but no later value.
     fn missed_first(
         &self,
         life: &'a TopicLife,
@@ -265,8 +266,7 @@ impl<'a> Reader<'a> {
         if had_none && at > introduced && before(life, introduced, at).is_empty() {
             return &[];
         }
-        let is_granted = self.is_denied(introduced.index.entry().saturating_sub(1), &life.path);
-        if is_granted && known.len() < life.values.len() {
+        if self.is_changed_by_others(introduced.index) && known.len() < life.values.len() {
             return before(life, introduced, at);
         }
         match self.marks.moved {
@@ -274,6 +274,22 @@ impl<'a> Reader<'a> {
             _ if had_none => before(life, introduced, at),
             _ => known,
         }
+    }
+
+    /// Whether a command changes the session's selections from outside, or can change its access.
+    fn is_changed_by_others(&self, command: Index) -> bool {
+        let range = self.replay.command(command).map(|it| it.events.clone()).unwrap_or_default();
+        self.replay.events[range].iter().any(|event| match &event.effect {
+            Effect::SelectionsChanged { session, by_other, .. } => {
+                *by_other && *session == self.stream.session
+            }
+            Effect::Session(changed) => {
+                changed.session == self.stream.session
+                    && matches!(changed.change, SessionChange::Changed { .. })
+            }
+            Effect::Configuration => true,
+            _ => false,
+        })
     }
 
     fn may_miss(&self, life: &TopicLife, missed: (Position, Option<i64>)) -> Result<(), String> {
