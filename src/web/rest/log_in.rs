@@ -91,18 +91,9 @@ pub(super) async fn ticket(
     // A backend requests a ticket for every visitor.
     let taken = if user.is_some() { Taken::Request } else { Taken::Ticket };
     let shown = check(&context, &client, &credentials, taken).await?;
-    if is_null && is_backend(&context, &shown.roles) {
-        let text = "the request for a ticket is null; name a user, or send no body for a ticket with your own permissions";
-        return Err(Problem::new(ErrorCode::Malformed, text));
-    }
-    let safeguards =
-        gateway.replication.shared_view().configuration().security().store().safeguards();
-    if user.is_none()
-        && safeguards.has(Safeguard::TicketsNeedUser)
-        && is_backend(&context, &shown.roles)
-    {
-        let text = "the safeguard TICKETS_NEED_USER forbids a ticket with the permissions of a backend; name a user and roles";
-        return Err(Problem::new(ErrorCode::PermissionDenied, text));
+    if user.is_none() {
+        let view = gateway.replication.view();
+        check_own_ticket(view.configuration().security().store(), &shown.roles, is_null)?;
     }
     let principal = match &user {
         Some(user) => Some(user.identify(&context, &shown).await?.principal),
@@ -119,12 +110,22 @@ pub(super) async fn ticket(
     Ok(([(header::CACHE_CONTROL, "no-store")], ticket).into_response())
 }
 
-/// Whether these roles may request tickets for users. From such a backend, `null` may be a user that it failed to find, whose
-/// browser must not receive the backend's own permissions.
-fn is_backend(context: &WebContext, roles: &[String]) -> bool {
-    let view = context.gateway.replication.view();
-    let store = view.configuration().security().store();
-    roles.iter().any(|role| !store.ticket_roles(role).is_empty())
+/// Checks a request for a ticket with the caller's own permissions. From a backend, such a request may stand for a user that it
+/// failed to find, whose browser must not receive the backend's permissions.
+fn check_own_ticket(store: &SecurityStore, roles: &[String], is_null: bool) -> Result<(), Problem> {
+    let has_ticket_roles = |role: &str| !store.ticket_roles(role).is_empty();
+    // An included role passes on its permissions, although it does not pass on its ticket roles.
+    if store.safeguards().has(Safeguard::TicketsNeedUser)
+        && store.closure(roles).into_iter().any(has_ticket_roles)
+    {
+        let text = "the safeguard TICKETS_NEED_USER forbids a ticket with the permissions of a backend; name a user and roles";
+        return Err(Problem::new(ErrorCode::PermissionDenied, text));
+    }
+    if is_null && roles.iter().any(|role| has_ticket_roles(role)) {
+        let text = "the request for a ticket is null; name a user, or send no body for a ticket with your own permissions";
+        return Err(Problem::new(ErrorCode::Malformed, text));
+    }
+    Ok(())
 }
 
 /// Sets the cookie of the console: a new token of the principal.
