@@ -5,6 +5,7 @@
 
 mod lines;
 mod other_formats;
+mod policies;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::lines::{Lines, RawLine};
 use self::other_formats::{BYTE_ORDER_MARK, HistoryOrder, named_refusal, refusal_of_body};
+use self::policies::Policies;
 use crate::client_stream::ClientConnection;
 use crate::pool::{Order, Requester, Submitted};
 use crate::problem::Problem;
@@ -122,7 +124,8 @@ pub(super) async fn apply(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    Parameters::read(uri.query(), &[])?;
+    let skips = Parameters::read(uri.query(), &["skip_policies"])?.one("skip_policies")?;
+    let policies = if skips == Some(true) { Policies::Skip } else { Policies::Trust };
     // A line that is not UTF-8 is refused by itself.
     check_charset(&headers, b"")?;
     let in_memory = connection.take_body(&body)?;
@@ -138,8 +141,13 @@ pub(super) async fn apply(
     let supervisor = requester.context().gateway.supervisor.clone();
     supervisor.spawn("web updates", async move {
         let (submitted, unanswered) = mpsc::channel(UNANSWERED_MAX);
-        let submit =
-            requester.turns().run(Box::pin(submit_all(&mut requester, first, lines, submitted)));
+        let submit = requester.turns().run(Box::pin(submit_all(
+            &mut requester,
+            policies,
+            first,
+            lines,
+            submitted,
+        )));
         let answer = answer_all(unanswered, answers.clone(), |bytes| claim.resize(bytes).is_ok());
         while_read(answers, async { tokio::join!(submit, answer) }).await;
         drop(in_memory);
@@ -167,6 +175,7 @@ async fn while_read(answers: mpsc::Sender<Bytes>, work: impl Future<Output = (()
 /// Sends lines on until there are no more, nobody reads the answers, or the credentials are no longer valid.
 async fn submit_all(
     requester: &mut Requester,
+    policies: Policies,
     first: Option<Result<RawLine, Problem>>,
     mut lines: Lines,
     submitted: mpsc::Sender<SentLine>,
@@ -192,7 +201,7 @@ async fn submit_all(
         let (opened, is_unread) = (requester.open().await, line.is_err());
         let sent = match opened.and(line) {
             Ok(line) => {
-                let sent = submit(requester, &mut added, &mut order, &line).await;
+                let sent = submit(requester, policies, &mut added, &mut order, &line).await;
                 // Not before there was room for the value.
                 drop(line.place);
                 sent
@@ -294,6 +303,7 @@ async fn put_answer(answers: &mut Answers, SentLine { number, outcome }: SentLin
 /// Has a line carried out.
 async fn submit(
     requester: &mut Requester,
+    policies: Policies,
     added: &mut Added,
     history: &mut HistoryOrder,
     RawLine { text, parts, .. }: &RawLine,
@@ -322,6 +332,7 @@ async fn submit(
     };
     let value = line.value(topic_type).map_err(refused)?;
     let value = WireValue { value_type: topic_type.code(), bytes: value };
+    policies.check(topic_type, &line.properties().map_err(refused)?)?;
     let specification =
         added.specification(&line, topic_type, existing.is_some()).map_err(refused)?;
     let path = path.to_string();
