@@ -22,7 +22,7 @@ use super::profile::ProfileArguments;
 use super::sessions::control::property;
 use super::{output, runtime};
 use quorate_client::{Client, PermissionQuestion, RequestError, ScriptOptions, SessionControl};
-use quorate_domain::security::script::{Script, quoted, with_line_feeds};
+use quorate_domain::security::script::{Script, Statement, quoted, with_line_feeds};
 use quorate_runtime::config::text_file;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -285,9 +285,22 @@ async fn revoke(client: &Client, principal: &str, remove: bool) -> anyhow::Resul
     let sessions = client.sessions_where(&filter).await?;
     let closed = client.control_sessions(&sessions, &SessionControl::Close).await?;
     let ended = closed + before.saturating_sub(sessions.len()) as u64;
+    if changed.is_err() && ended > 0 && is_absent(client, principal).await {
+        return Ok(ended);
+    }
     let context = || format!("{ended} sessions of {name} ended, and the rules are unchanged");
     changed.with_context(context)?;
     Ok(ended)
+}
+
+/// Whether the rules certainly lack a principal, so that they hold nothing to revoke.
+async fn is_absent(client: &Client, principal: &str) -> bool {
+    let rules = client.security_rules(None).await.ok();
+    rules.and_then(|rules| Script::parse(&rules.script).ok()).is_some_and(|rules| {
+        !rules.statements.iter().any(
+            |line| matches!(&line.statement, Statement::AddPrincipal { name, .. } if name == principal),
+        )
+    })
 }
 
 /// The text of a file; `-` is standard input.
