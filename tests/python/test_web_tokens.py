@@ -20,7 +20,7 @@ class WebTokens(ClusterCase):
         page = (ROOT / "docs/secure/users.md").read_text() + (ROOT / "docs/secure/jwt.md").read_text()
         [command] = re.findall(r"`(openssl genpkey .*?)`", page)
         program = next(it for it in re.findall(r"```python\n(.*?)```", page, re.S) if "signing.pem" in it)
-        rules = next(it for it in re.findall(r"```text\n(.*?)```", page, re.S) if "users/{$Subject}" in it)
+        rules = next(it for it in re.findall(r"```text\n(.*?)```", page, re.S) if "users/{$Principal}" in it)
         names: dict[str, Any] = {}
         with contextlib.chdir(self.cluster.dir), contextlib.redirect_stdout(io.StringIO()) as statement:
             await asyncio.to_thread(subprocess.check_call, command.split())
@@ -48,8 +48,8 @@ class WebTokens(ClusterCase):
                 sessions = await admin.sessions("$Principal is 'app:ann'")
                 return {it.id: int(it.properties["$ExpiryTime"]) > 1000 * (time.time() + 600) for it in sessions}
 
-            await ann.set("users/ann/note", "first", type="string", add=True)
-            async with ann.subscribe("users/ann/note") as events:
+            await ann.set("users/app:ann/note", "first", type="string", add=True)
+            async with ann.subscribe("users/app:ann/note") as events:
                 self.assertEqual((await next_value(events)).value, "first")
                 before = await expiries()
                 self.assertEqual(list(before.values()), [False, False])
@@ -57,10 +57,10 @@ class WebTokens(ClusterCase):
                 while not all((after := await expiries()).values()):
                     await asyncio.sleep(0.1)
                 self.assertEqual(after.keys(), before.keys())
-                await ann.set("users/ann/note", "second", type="string")
+                await ann.set("users/app:ann/note", "second", type="string")
                 self.assertEqual((await next_value(events)).value, "second")
             with self.fails(401):
-                await ann.set("users/bob/note", "foreign", type="string", add=True)
+                await ann.set("users/app:bob/note", "foreign", type="string", add=True)
 
         with self.fails(408, r"has passed; request a new token"):
             await quorate.connect(*urls, token=signed(-120))

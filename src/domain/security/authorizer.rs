@@ -197,7 +197,7 @@ impl fmt::Display for Denied {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Global(permission) => write!(to, "this needs the permission {permission}"),
-            Self::Path(permission, path) if path.is_empty() => {
+            Self::Path(permission, path) | Self::Branch(permission, path) if path.is_empty() => {
                 write!(to, "this needs the permission {permission} for the whole tree")
             }
             Self::Path(permission, path) => {

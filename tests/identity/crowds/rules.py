@@ -13,6 +13,7 @@ from crowds.clients import QUOTA_EXCEEDED, TAKEN_OVER, Mqtt, Refused, WebSocket
 from crowds.nodes import Checks, Cluster
 
 TOO_MANY_SESSIONS = 508
+ADMINISTRATIVE_ACTION = 0x98
 RATE = 5
 CONNECTIONS = 30
 SAFEGUARDS = {
@@ -80,6 +81,35 @@ async def tickets_need_user(cluster: Cluster) -> None:
         assert status in (400, 403) and b"user" in answer, (status, answer)
     assert json.loads(ticket(b'{"user":"ann","roles":["USER"]}')[1])["principal"] == "backend:ann"
 
+    cluster.apply('set "SENIOR" includes ["BACKEND"]\nassign roles "backend" ["SENIOR"]')
+    status, answer = ticket(b"{}")
+    assert status == 403 and b"TICKETS_NEED_USER" in answer, (status, answer)
+
+
+async def imported_policies(cluster: Cluster) -> None:
+    def line(path: str, policy: str) -> str:
+        return json.dumps({"path": path, "value": 1, "properties": {"REMOVAL": f"when no updates for 1h{policy}"}})
+
+    def post(query: str) -> list[bool]:
+        body = "\n".join([line("bomb", ' remove "?prices//"'), line("note", "")]).encode()
+        status, answer = cluster.request("admin", "POST", f"/v1/updates{query}", body)
+        assert status == 200, answer
+        return ["error" not in json.loads(result) for result in answer.splitlines()]
+
+    assert post("?skip_policies=true") == [False, True]
+    assert [cluster.request("admin", "GET", f"/v1/topics/{path}")[0] for path in ("bomb", "note")] == [404, 200]
+    assert post("") == [True, True]
+
+
+async def revoked_after_removal(cluster: Cluster) -> None:
+    revoke = [cluster.program, "security", "revoke", "backend", "--json"]
+    device = await Mqtt(cluster, "backend").log_in()
+    cluster.apply('remove principal "backend"')
+    assert json.loads(cluster.run(*revoke)) == {"sessions": 1}
+    await assert_refused(device.read(), ADMINISTRATIVE_ACTION)
+    # Without a session, the name is probably misspelt.
+    assert cluster.attempt(*revoke).returncode == 1
+
 
 async def warnings(cluster: Cluster) -> None:
     # The empty set comes last, which shows that checking a script enables nothing.
@@ -88,6 +118,12 @@ async def warnings(cluster: Cluster) -> None:
         done = cluster.attempt(cluster.program, "security", "check", "-", stdin=script)
         assert done.returncode == 0, done.stderr
         assert set(re.findall(r"warning: .*enable safeguard (\w+)", done.stderr)) == SAFEGUARDS - enabled, done.stderr
+
+    # The subject `backend:ann` of the only issuer would get the branch of the ticket user `ann`.
+    for placeholder, warns in (("$Subject", True), ("$Principal", False)):
+        script = f'set "USER" template "users/{{{placeholder}}}" permissions [READ_TOPIC]'
+        done = cluster.attempt(cluster.program, "security", "check", "-", stdin=script)
+        assert ("to separate them" in done.stderr) == warns, done.stderr
 
 
 async def usage(cluster: Cluster) -> None:
@@ -129,6 +165,8 @@ CHECKS: Checks = {
     "role_connections": (role_connections, {}),
     "unlimited_writes": (unlimited_writes, {"limits_publish_rate_max": str(RATE)}),
     "tickets_need_user": (tickets_need_user, {}),
+    "imported_policies": (imported_policies, {}),
+    "revoked_after_removal": (revoked_after_removal, {}),
     "warnings": (warnings, {}),
     "usage": (usage, {}),
 }

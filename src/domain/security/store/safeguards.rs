@@ -46,7 +46,7 @@ impl SecurityStore {
                     "a token that is bound to a key (cnf) logs in without that key",
                 ),
                 Safeguard::RemovalEndsSessions => {
-                    (is_public, "the sessions of a removed principal keep their roles")
+                    (is_public, "the sessions of a removed principal stay open")
                 }
             };
             applies.then(|| format!("{risk}; to prevent this, add: enable safeguard {safeguard}"))
@@ -68,9 +68,10 @@ impl SecurityStore {
         let templates = self.templates.values().flat_map(|of_role| of_role.keys());
         let mut segments = templates.flat_map(PathTemplate::segments);
         let escaped = TemplateSegment::Escaped(Box::new(TemplateSegment::Subject));
-        if providers > 1 && segments.any(|it| *it == TemplateSegment::Subject || *it == escaped) {
-            let text = "users of different issuers or authorities share the branch of a template with {$Subject} if they have \
-                        the same subject and role; to separate them, use {$Principal}";
+        let sources = providers + usize::from(has_tickets);
+        if sources > 1 && segments.any(|it| *it == TemplateSegment::Subject || *it == escaped) {
+            let text = "users of different issuers, authorities or backends share the branch of a template with {$Subject} if \
+                        they have the same subject and role; to separate them, use {$Principal}";
             warnings.push(text.to_owned());
         }
         warnings
