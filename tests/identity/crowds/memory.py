@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from crowds.nodes import MIB, Cluster
+from crowds.socket_queues import peak_mib_with_sockets
 from crowds.transfers import FOLDERS, NOISE, PHASES, UPLOADS, Crowd, documents, large_value
 
 MEMORY_MIB = 512
@@ -61,7 +62,7 @@ def passes(cluster: Cluster, name: str, at_follower: bool, quic_program: str) ->
     crowd, start = Crowd(cluster, follower if at_follower else leader, resume, quic_program), time.monotonic()
     with noting(faults, "pausing the follower"):
         leave_behind(cluster, leader, late)
-    with noting(faults, "transfers"):
+    with peak_mib_with_sockets(cluster, crowd.node) as with_sockets, noting(faults, "transfers"):
         asyncio.run(PHASES[name](crowd))
     resume()
     for client in crowd.clients:
@@ -70,12 +71,13 @@ def passes(cluster: Cluster, name: str, at_follower: bool, quic_program: str) ->
         cluster.until(lambda: cluster.is_ready(late) and cluster.metric("snapshots_installed_total", late) > installed)
 
     peaks = [cluster.take_peak_mib(node) for node in (leader, follower, late)]
-    if max(peaks) > MEMORY_MIB:
+    if max(*peaks, with_sockets.result()) > MEMORY_MIB:
         faults.append(f"a node has used more than {MEMORY_MIB} MiB")
     if (now := cluster.leadership()) != (leader, term):
         faults.append(f"the leader and its term have changed from {(leader, term)} to {now}")
     retries = crowd.quic_retries + sum(client.retries for client in crowd.clients)
     figures = "leader {:.0f}, follower {:.0f}, installing follower {:.0f} MiB".format(*peaks)
+    figures += f", serving node with its sockets {with_sockets.result():.0f} MiB"
     summary = f"{name} ({time.monotonic() - start:.0f} s): {figures}; {retries} retries"
     print(f"{'FAILED' if faults else 'ok':6} {summary}", *faults, sep="\n       ", flush=True)
     return not faults

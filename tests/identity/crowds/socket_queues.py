@@ -1,0 +1,43 @@
+"""Samples a node's memory together with the queues of its TCP sockets, which a container's memory limit also counts."""
+
+import re
+import threading
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+from edge_nodes import PORTS
+
+from crowds.nodes import MIB, Cluster
+
+INTERVAL_S = 0.5
+
+
+def queued_bytes(ports: set[int]) -> int:
+    """Counts the payload only, without the kernel's overhead."""
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+    return sum(int(size, 16) for row in rows if int(row[1][-4:], 16) in ports for size in row[4].split(":"))
+
+
+def resident_bytes(pid: int) -> int:
+    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+    return int(found[1]) * 1024 if found else 0
+
+
+@contextmanager
+def peak_mib_with_sockets(cluster: Cluster, node: int) -> Iterator[Future[float]]:
+    """The result is available after the block."""
+    ports, pid, is_over = {cluster.port(key, node) for key in PORTS}, cluster.processes[node].pid, threading.Event()
+
+    def sample() -> float:
+        peak = 0
+        while not is_over.wait(INTERVAL_S):
+            peak = max(peak, resident_bytes(pid) + queued_bytes(ports))
+        return peak / MIB
+
+    with ThreadPoolExecutor(1) as sampler:
+        try:
+            yield sampler.submit(sample)
+        finally:
+            is_over.set()
