@@ -110,7 +110,7 @@ async fn serve_tcp(
     context: Arc<GatewayContext>,
     front: Arc<MqttFront>,
     tls: Option<TlsAcceptor>,
-    stream: std::net::TcpStream,
+    stream: tcp::MeteredStream,
     client: TcpClient,
 ) {
     let Some(stream) = Box::pin(tcp::register(&context, stream, client.remote)).await else {
@@ -175,6 +175,7 @@ async fn connect(
     };
     let refusal = match opened {
         Ok(accepted) => {
+            permit.socket().charge_to(accepted.opened.session.buffers());
             let (connection, inbox) = Connection::new(context, front, socket, accepted);
             return Some((Box::new(connection), Box::new(inbox)));
         }

@@ -165,7 +165,7 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
 }
 
 /// One connection, until it ends or becomes a WebSocket.
-async fn serve(server: Arc<Server>, stream: std::net::TcpStream, client: Client) {
+async fn serve(server: Arc<Server>, stream: tcp::MeteredStream, client: Client) {
     let gateway = &server.context.gateway;
     let Some(stream) = Box::pin(tcp::register(gateway, stream, client.remote)).await else {
         return;
@@ -213,11 +213,11 @@ impl Server {
         let (gateway, known) = (&self.context.gateway, Arc::clone(&client.connection));
         let is_refusing = Arc::clone(&client.is_refusing);
         let mut http = http2(&gateway.supervisor, gateway.limits.body_timeout, is_refusing);
-        known.begin_http2();
         let address = client.remote.ip();
         let table = SetAside::take(gateway, address, TABLE_BYTES);
         // The few connections of a reverse proxy carry the requests of many clients.
         let is_proxy = self.context.endpoint.trusted_proxies().forwarded_header(address).is_some();
+        known.begin_http2(gateway, is_proxy.then_some(address));
         if table.is_none() && !is_proxy {
             http.max_concurrent_streams(FEW_STREAMS);
         }

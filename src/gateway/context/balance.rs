@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::admission::Admission;
 use crate::delivery::log_delivery::LogDelivery;
+use crate::tcp::SocketMemory;
 use quorate_domain::node::members::MemberRole;
 use quorate_replication::{ReaderBudget, Replication};
 use quorate_runtime::config::settings::LimitSettings;
@@ -17,6 +18,7 @@ pub(super) struct Balance {
     pub(super) limits: LimitSettings,
     pub(super) budget: ReaderBudget,
     pub(super) admission: Arc<Admission>,
+    pub(super) sockets: Arc<SocketMemory>,
 }
 
 impl Balance {
@@ -24,7 +26,9 @@ impl Balance {
     pub(super) fn division(&self) -> Division {
         let usage = Usage {
             state_bytes: self.budget.state_bytes(),
-            connection_bytes: self.admission.bytes() + self.admission.aside_bytes(),
+            connection_bytes: self.admission.bytes()
+                + self.admission.aside_bytes()
+                + self.sockets.bytes(),
             reader_bytes: self.budget.used(),
         };
         self.plan.divide(&self.limits, usage)

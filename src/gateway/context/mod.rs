@@ -46,6 +46,7 @@ use crate::session::calls::pending::PendingCalls;
 use crate::session::credentials::secret::NoEntropy;
 use crate::session::registry::Registry;
 use crate::stream_front::StreamFront;
+use crate::tcp::SocketMemory;
 use quorate_domain::machine::Machine;
 use quorate_domain::session::record::Session;
 use quorate_protocol::handshake::{NODES_MAX, NodeAddress};
@@ -95,6 +96,7 @@ pub struct GatewayContext {
     worker_turns: Vec<Arc<WorkerTurns>>,
     /// The memory for large messages in transit.
     pub buffers: Arc<Buffers>,
+    pub(crate) sockets: Arc<SocketMemory>,
     /// Spawns every task of the gateway.
     pub supervisor: Supervisor,
     pub clock: Clock,
@@ -155,11 +157,13 @@ impl GatewayContext {
         let budget = ReaderBudget::new(plan.reader_bytes, plan.state_bytes);
         let admission = Admission::new(&limits.configured, plan, limits.files);
         let logs: Vec<_> = [&cluster].into_iter().chain(&node).cloned().collect();
+        let sockets = Arc::<SocketMemory>::default();
         let balance = Arc::new(Balance {
             plan,
             limits: limits.configured,
             budget: budget.clone(),
             admission: Arc::clone(&admission),
+            sockets: Arc::clone(&sockets),
         });
         supervisor.spawn_until_stop(
             "memory balance",
@@ -196,6 +200,7 @@ impl GatewayContext {
             admission,
             worker_turns: (0..workers).map(|_| WorkerTurns::new(&supervisor, clock)).collect(),
             buffers,
+            sockets,
             limits,
             shutdown: Shutdown::new(supervisor.clone(), clock),
             supervisor,

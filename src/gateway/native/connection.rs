@@ -62,6 +62,9 @@ pub(crate) fn run(
     let OpenConnection { session, mut inbox, mut sender, mut receiver } = *opened;
     sender.report_to(session.buffers());
     receiver.charge_to(session.buffers().clone(), &connection);
+    if let Some(permit) = connection.permit() {
+        permit.socket().charge_to(session.buffers());
+    }
     let pulse = Pulse::new(session.heartbeat());
     let mut client = NativeConnection {
         context,

@@ -4,6 +4,7 @@ mod forwarded;
 mod proxy_protocol;
 mod refused_handshakes;
 mod slow_login;
+mod socket_memory;
 mod tls;
 pub mod waiting_login;
 
@@ -15,8 +16,8 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rustls::server::Acceptor;
-use tokio::io::{AsyncRead, AsyncWrite, Interest};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
@@ -24,12 +25,14 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub use self::forwarded::fuzz_forwarded_header;
-use self::proxy_protocol::HeaderFault;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub use self::proxy_protocol::fuzz_proxy_header;
 pub use self::proxy_protocol::skip_proxy_header;
+use self::proxy_protocol::{HeaderFault, Peek as _};
 pub(crate) use self::refused_handshakes::RefusedHandshakes;
+pub use self::socket_memory::MeteredStream;
+pub(crate) use self::socket_memory::SocketMemory;
 pub use self::tls::PortTls;
 use crate::context::GatewayContext;
 use quorate_runtime::supervisor::Placement;
@@ -130,20 +133,28 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     endpoint: Endpoint,
     listener: TcpListener,
     name: &'static str,
-    serve: impl Fn(std::net::TcpStream, TcpClient) -> F,
+    serve: impl Fn(MeteredStream, TcpClient) -> F,
 ) {
+    if let Ok(local) = listener.local_addr() {
+        socket_memory::watch(&context, local);
+    }
     let mut stop = context.supervisor.stop_signal();
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
     let (mut queued, mut proxied) = (FuturesUnordered::new(), FuturesUnordered::new());
-    let start = |stream: TcpStream, remote: SocketAddr, permit: ConnectionPermit| {
-        let Ok(stream) = stream.into_std() else { return };
+    let start = |stream: MeteredStream, remote: SocketAddr, permit: ConnectionPermit| {
+        stream.belongs_to(remote.ip(), Some(permit.socket().clone()));
         let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
         context.supervisor.spawn_placed(name, 0, serve);
     };
     loop {
         let (accepted, is_named) = tokio::select! {
             () = stop.stopped() => return,
-            accepted = listener.accept() => (accepted, false),
+            accepted = listener.accept() => {
+                let meter = |(stream, remote): (_, SocketAddr)| {
+                    (MeteredStream::new(&context.sockets, stream, remote.ip()), remote)
+                };
+                (accepted.map(meter), false)
+            }
             Some(named) = proxied.next() => match named {
                 Some(named) => (Ok(named), true),
                 None => continue,
@@ -192,14 +203,16 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
 /// The connection of a proxy with the address of its client, to which all limits apply from then on.
 async fn read_proxy_header(
     context: &GatewayContext,
-    mut stream: TcpStream,
+    mut stream: MeteredStream,
     proxy: SocketAddr,
     permit: ConnectionPermit,
-) -> Option<(TcpStream, SocketAddr)> {
+) -> Option<(MeteredStream, SocketAddr)> {
     let read = proxy_protocol::read(&mut stream, context.limits.handshake_timeout).await;
     drop(permit);
     let client = read.inspect_err(|fault| refuse_proxy_header(context, proxy, *fault)).ok()?;
-    Some((stream, client.unwrap_or(proxy)))
+    let client = client.unwrap_or(proxy);
+    stream.belongs_to(client.ip(), None);
+    Some((stream, client))
 }
 
 fn refuse_proxy_header(context: &GatewayContext, remote: SocketAddr, fault: HeaderFault) {
@@ -235,16 +248,15 @@ pub fn forwarded_client<'a, Lines: DoubleEndedIterator<Item = &'a [u8]>>(
 /// takes no turn before its first byte, so that silent connections delay no others.
 async fn wait_in_queue(
     context: &GatewayContext,
-    stream: TcpStream,
+    stream: MeteredStream,
     remote: SocketAddr,
     connection: QueuedConnection,
-) -> Option<(TcpStream, SocketAddr, ConnectionPermit)> {
+) -> Option<(MeteredStream, SocketAddr, ConnectionPermit)> {
     let (since, mut first) = (context.clock.now(), [0]);
     let has_sent = tokio::time::timeout(context.limits.handshake_timeout, stream.peek(&mut first));
     has_sent.await.ok()?.ok()?;
-    let admitted = async { (connection.admitted().await, stream.ready(Interest::READABLE).await) };
-    let (permit, ready) = tokio::time::timeout(QUEUE_TIMEOUT, admitted).await.ok()?;
-    let has_left = ready.ok()?.is_read_closed() && context.clock.since(since) >= ABANDONED_AFTER;
+    let permit = tokio::time::timeout(QUEUE_TIMEOUT, connection.admitted()).await.ok()?;
+    let has_left = stream.is_read_closed() && context.clock.since(since) >= ABANDONED_AFTER;
     (!has_left).then_some((stream, remote, permit))
 }
 
@@ -252,15 +264,15 @@ async fn wait_in_queue(
 /// or the connection begins with a PROXY header that it may not send.
 pub async fn register(
     context: &GatewayContext,
-    stream: std::net::TcpStream,
+    stream: MeteredStream,
     remote: SocketAddr,
-) -> Option<TcpStream> {
-    let Ok(stream) = TcpStream::from_std(stream) else {
+) -> Option<MeteredStream> {
+    if stream.move_here().is_err() {
         metrics::connection_refused(EDGE);
         return None;
-    };
+    }
     // Without it a short message could wait for the acknowledgement of the one before.
-    let _slower = stream.set_nodelay(true);
+    let _slower = stream.configure(|socket| socket.set_nodelay(true));
     if proxy_protocol::is_next(&stream).await {
         refuse_proxy_header(context, remote, HeaderFault::Unlisted);
         return None;

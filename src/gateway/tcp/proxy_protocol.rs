@@ -7,10 +7,13 @@
 //!
 //! The options of version 2 are skipped.
 
+use std::future::poll_fn;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::net::TcpStream;
 
 const TEXT_SIGNATURE: &[u8] = b"PROXY ";
@@ -25,6 +28,29 @@ const HEADER_BYTES_MAX: usize = 4_096;
 const PEEK_BYTES: usize = 256;
 /// How long a connection is watched for a header that it may not send. A proxy sends its header at once.
 const UNLISTED_PATIENCE: Duration = Duration::from_millis(100);
+
+/// A stream whose input can be looked at without taking it.
+pub(super) trait Peek: AsyncRead + Unpin {
+    fn poll_peek(
+        &self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<usize>>;
+
+    async fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        poll_fn(|context| self.poll_peek(context, &mut ReadBuf::new(buffer))).await
+    }
+}
+
+impl Peek for TcpStream {
+    fn poll_peek(
+        &self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<usize>> {
+        Self::poll_peek(self, context, buffer)
+    }
+}
 
 /// A complete header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +91,7 @@ impl HeaderFault {
 
 /// Reads the header and no byte after it, and returns the client that it names.
 pub(super) async fn read(
-    stream: &mut TcpStream,
+    stream: &mut impl Peek,
     patience: Duration,
 ) -> Result<Option<SocketAddr>, HeaderFault> {
     let mut bytes = Vec::new();
@@ -84,7 +110,7 @@ pub async fn skip_proxy_header(stream: &mut TcpStream, patience: Duration) -> bo
 
 /// `None` if the connection ends first.
 async fn read_into(
-    stream: &mut TcpStream,
+    stream: &mut impl Peek,
     bytes: &mut Vec<u8>,
 ) -> Option<Result<Header, HeaderFault>> {
     let mut buffer = [0; PEEK_BYTES];
@@ -106,7 +132,7 @@ async fn read_into(
 
 /// Whether a connection begins with a header; reads nothing. One that is missed here is malformed in every protocol of the
 /// ports, so this only gives the log its reason.
-pub(super) async fn is_next(stream: &TcpStream) -> bool {
+pub(super) async fn is_next(stream: &impl Peek) -> bool {
     let mut first = [0; BINARY_SIGNATURE.len()];
     let peeked = tokio::time::timeout(UNLISTED_PATIENCE, stream.peek(&mut first)).await;
     let Ok(Ok(arrived)) = peeked else { return false };

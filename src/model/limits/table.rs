@@ -181,6 +181,8 @@ limits! {
         "bytes for connections with their parallel requests", "use fewer requests at a time";
     BufferBytes = "buffer_bytes", NodePool, Memory,
         "bytes of large messages in transit", "send and read large messages faster";
+    SocketBytes = "socket_bytes", NodePool, Memory,
+        "bytes in the buffers of TCP sockets", "reconnect later, and transfer less at a time";
     RequestBytes = "request_bytes", NodePool, Memory,
         "bytes of large reads, requests and answers of handlers", "wait for the answers to earlier requests";
     PendingReads = "pending_reads", NodePool, Memory,

@@ -9,6 +9,7 @@ pub mod pressure;
 mod receive_window;
 mod send_window;
 mod shared_pool;
+mod socket_account;
 
 use std::path::Path;
 
@@ -20,6 +21,7 @@ pub use self::input_gate::InputGate;
 pub use self::receive_window::{FlowControl, NARROW_WINDOW_BYTES, WIDE_WINDOW_BYTES};
 pub use self::send_window::SendWindow;
 pub use self::shared_pool::{Holder, Share, SharedPool};
+pub use self::socket_account::SocketAccount;
 use crate::config::settings::LimitSettings;
 use crate::platform::control_group::Limit;
 

@@ -8,16 +8,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::BASE_BYTES;
 
 static LIMIT_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
+static SOCKET_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// Records the memory that the node of this process may use.
 pub fn set_limit(bytes: u64) {
     LIMIT_BYTES.store(bytes, Ordering::Relaxed);
 }
 
+/// Records the memory that the kernel keeps for the node's sockets, which counts against the same limit.
+pub fn set_socket_bytes(bytes: u64) {
+    SOCKET_BYTES.store(bytes, Ordering::Relaxed);
+}
+
 /// Whether freed pages should return to the operating system at once. `was_high` is the previous result.
 #[must_use]
 pub fn is_high(was_high: bool) -> bool {
     crate::platform::resident_bytes()
+        .map(|bytes| bytes + SOCKET_BYTES.load(Ordering::Relaxed))
         .is_some_and(|bytes| bytes > threshold(LIMIT_BYTES.load(Ordering::Relaxed), was_high))
 }
 

@@ -42,6 +42,12 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     reported_bytes(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
+/// The resident memory without mapped files, which the kernel can drop.
+#[must_use]
+pub fn allocated_bytes() -> Option<u64> {
+    reported_bytes(&std::fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
+}
+
 fn reported_bytes(text: &str, label: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)

@@ -5,11 +5,24 @@
 pub(crate) mod control_group;
 #[cfg(all(feature = "server", target_os = "linux"))]
 mod linux;
+#[cfg(all(feature = "server", target_os = "linux"))]
+mod linux_sockets;
 #[cfg(all(feature = "server", any(test, not(target_os = "linux"))))]
 #[cfg_attr(target_os = "linux", expect(dead_code, unreachable_pub, reason = "only tests use it"))]
 mod portable;
 
-#[cfg(all(feature = "server", target_os = "linux"))]
-pub use linux::*;
 #[cfg(all(feature = "server", not(target_os = "linux")))]
 pub use portable::*;
+#[cfg(all(feature = "server", target_os = "linux"))]
+pub use {linux::*, linux_sockets::*};
+
+/// The memory that the kernel keeps for one TCP socket, with its overhead.
+#[cfg(feature = "server")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SocketUsage {
+    pub cookie: u64,
+    pub input_bytes: u64,
+    /// The present size of the receive buffer.
+    pub input_bytes_max: u64,
+    pub output_bytes: u64,
+}

@@ -1,6 +1,8 @@
 //! Substitutes for the services that only Linux has.
 
-use std::io;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -48,6 +50,42 @@ pub(crate) fn machine_bytes() -> Option<u64> {
 /// Only the allocator for Linux needs this figure.
 pub(crate) fn resident_bytes() -> Option<u64> {
     None
+}
+
+/// Only Linux measures the memory of sockets, which is the use of this and the following functions.
+#[must_use]
+pub fn allocated_bytes() -> Option<u64> {
+    None
+}
+
+pub fn socket_cookie(_socket: impl AsFd) -> Option<u64> {
+    None
+}
+
+#[must_use]
+pub fn machine_socket_bytes() -> Option<u64> {
+    None
+}
+
+/// # Errors
+/// Always.
+pub fn socket_usage(
+    _listener: SocketAddr,
+    _each: impl FnMut(super::SocketUsage),
+) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// # Errors
+/// Always.
+pub fn reset_socket(_socket: impl AsFd) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// # Errors
+/// As any write.
+pub fn send_piece(socket: impl AsFd, piece: &[IoSlice<'_>]) -> io::Result<usize> {
+    Ok(rustix::io::writev(socket, piece)?)
 }
 
 fn printed_number(command: &mut Command) -> Option<u64> {

@@ -364,6 +364,10 @@ events! {
     #[remedy = "Nothing, if DHCP, a VPN or another interface is about to provide the address, or if the other program \
         is stopping. Otherwise, correct the setting that the field `reason` names, and restart the node."]
     ADDRESS_MISSING = "Q-314";
+    /// The node cannot measure the kernel's buffers of its TCP clients, so it does not limit them.
+    #[remedy = "Allow the address family `AF_NETLINK` and load the kernel module `tcp_diag`. Otherwise, set `limits.memory_bytes` \
+        below the container's limit by 128 KiB for each TCP client that may send a large message at the same time."]
+    SOCKETS_UNMEASURED = "Q-315";
 
     /// The client port is open.
     #[remedy = "Nothing."]

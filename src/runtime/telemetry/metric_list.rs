@@ -261,6 +261,16 @@ const WORK: &[Metric] = &[
         "Memory that is available for large messages, with the reserve.",
     ),
     gauge("quorate_transfers_waiting", Unit::Count, "Large messages that wait for memory."),
+    gauge(
+        "quorate_socket_bytes",
+        Unit::Bytes,
+        "Memory of the kernel for TCP clients that have more than 8 KiB in transit. A total below 8 MiB can show as 0.",
+    ),
+    gauge(
+        "quorate_socket_limit_bytes",
+        Unit::Bytes,
+        "Memory that the node's process leaves for the sockets of TCP clients.",
+    ),
     counter(
         "quorate_quota_refusals_total",
         &[],

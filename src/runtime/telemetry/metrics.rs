@@ -293,6 +293,12 @@ pub fn buffer_memory(used_bytes: u64, limit_bytes: u64, waiting: usize) {
     gauge!("quorate_transfers_waiting").set(waiting as f64);
 }
 
+/// The memory that the kernel keeps for the sockets of TCP clients.
+pub fn socket_memory(used_bytes: u64, limit_bytes: u64) {
+    gauge!("quorate_socket_bytes").set(used_bytes as f64);
+    gauge!("quorate_socket_limit_bytes").set(limit_bytes as f64);
+}
+
 /// A command was refused because its branch is full.
 pub fn quota_refused() {
     counter!("quorate_quota_refusals_total").increment(1);

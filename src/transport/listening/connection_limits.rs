@@ -15,6 +15,7 @@ use super::proxies::{TrustedProxies, is_listed};
 use crate::profile::PACKET_BYTES_MAX;
 use quorate_model::limits::{ClientClass, Demand, FairShare};
 use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::SocketAccount;
 use quorate_runtime::rate_limit::{NetworkQueues, QueuePlace};
 
 /// An address with at most so many waiting TCP connections may use the reserve of the queues.
@@ -182,6 +183,7 @@ impl ConnectionLimits {
             _file: file,
             is_unauthenticated: AtomicBool::new(false),
             cover: Mutex::default(),
+            socket: SocketAccount::default(),
         };
         // Over the limit, dropping the permit returns it.
         (taken < self.limits.connections_max).then_some(permit)
@@ -217,6 +219,7 @@ pub struct ConnectionPermit {
     is_unauthenticated: AtomicBool,
     /// What counts the unauthenticated connection instead of its address.
     cover: Mutex<Option<Box<dyn Any + Send>>>,
+    socket: SocketAccount,
 }
 
 impl ConnectionPermit {
@@ -327,6 +330,12 @@ impl ConnectionPermit {
         let ConnectionLimits { limits, connections, files, .. } = &*self.connection_limits;
         connections.load(Ordering::Relaxed) < limits.connections_max / 2
             && files.free() > limits.files_max / 2
+    }
+
+    /// Who is charged for the kernel's buffers of a TCP connection.
+    #[must_use]
+    pub fn socket(&self) -> &SocketAccount {
+        &self.socket
     }
 
     /// Whether the connection is an open file.

@@ -6,20 +6,21 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::Sleep;
 
 use quorate_runtime::clock::Clock;
 
 /// The stream. Only a read or a write that waits notices the timeout.
-pub(crate) struct IdleStream<W> {
-    stream: TcpStream,
+pub(crate) struct IdleStream<W: Watcher> {
+    stream: W::Stream,
     watcher: W,
     timer: Pin<Box<Sleep>>,
 }
 
 /// The rules and the state that a listener keeps with each of its streams.
 pub(crate) trait Watcher: Unpin {
+    type Stream: AsyncRead + AsyncWrite + Unpin;
+
     /// Whether a shutdown reaches the client. Otherwise the client learns of the end when the stream is dropped.
     const SENDS_SHUTDOWN: bool;
 
@@ -27,7 +28,7 @@ pub(crate) trait Watcher: Unpin {
     fn idle_timeout(&self) -> Duration;
 
     /// Called after each attempt to read or to write.
-    fn observe(&mut self, _stream: &TcpStream, _outcome: Outcome) {}
+    fn observe(&mut self, _stream: &Self::Stream, _outcome: Outcome) {}
 }
 
 /// The outcome of an attempt to read or to write.
@@ -42,7 +43,7 @@ pub(crate) enum Outcome {
 
 impl<W: Watcher> IdleStream<W> {
     /// The timer begins now.
-    pub(crate) fn new(stream: TcpStream, watcher: W) -> Self {
+    pub(crate) fn new(stream: W::Stream, watcher: W) -> Self {
         let timer = Box::pin(tokio::time::sleep(watcher.idle_timeout()));
         Self { stream, watcher, timer }
     }

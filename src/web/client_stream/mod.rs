@@ -3,24 +3,25 @@
 pub(crate) mod idle;
 pub(crate) mod request_memory;
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
-use quorate_domain::limits::Limit;
+use quorate_domain::limits::{ClientClass, Limit};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::admission::{ConnectionKind, ConnectionSlot};
-use quorate_gateway::tcp::REFUSED_PAUSE;
+use quorate_gateway::tcp::{MeteredStream, REFUSED_PAUSE};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::SocketAccount;
 use quorate_runtime::supervisor::Placement;
 use quorate_transport::ConnectionPermit;
 
@@ -83,8 +84,24 @@ impl ClientConnection {
         Self { _placement: placement, ..self }
     }
 
-    pub(super) fn begin_http2(&self) {
+    /// The socket of a reverse proxy carries the requests of many clients at once, so none of them is charged for it.
+    pub(super) fn begin_http2(&self, gateway: &GatewayContext, proxy: Option<IpAddr>) {
         self.is_http2.store(true, Ordering::Relaxed);
+        if let Some(address) = proxy {
+            self.charge_socket(gateway, &address.to_string(), ClientClass::Backend);
+        }
+    }
+
+    fn charge_socket(&self, gateway: &GatewayContext, principal: &str, class: ClientClass) {
+        let gives_way = Arc::clone(&self.gives_way);
+        let account =
+            gateway.buffers.account(principal.into(), class, move || gives_way.notify_one());
+        self.permit.socket().charge_to(&account);
+    }
+
+    /// The account of the socket, if the present request is the only one that uses it.
+    pub(super) fn own_socket(&self) -> Option<SocketAccount> {
+        (!self.is_http2.load(Ordering::Relaxed)).then(|| self.permit.socket().clone())
     }
 
     /// A request has begun. `reads_last`: its client may read nothing of the answer before it has sent everything. That holds
@@ -107,12 +124,22 @@ impl ClientConnection {
         gateway: &GatewayContext,
         session: SessionId,
     ) -> Result<(), Problem> {
-        if self.slot.get().is_none() {
-            let view = gateway.replication.shared_view();
-            // A session can end at any moment, and its connection must count all the same.
-            let (principal, roles) =
-                view.session(session).map(|it| (it.principal(), it.roles())).unwrap_or_default();
-            let kind = match self.is_http2.load(Ordering::Relaxed) {
+        let (is_first, is_http2) =
+            (self.slot.get().is_none(), self.is_http2.load(Ordering::Relaxed));
+        // A proxy reuses a connection for one client after the other.
+        let changes_hands = !is_http2 && self.permit.network().is_none();
+        if !is_first && !changes_hands {
+            return Ok(());
+        }
+        let view = gateway.replication.shared_view();
+        // A session can end at any moment, and its connection must count all the same.
+        let (principal, roles) =
+            view.session(session).map(|it| (it.principal(), it.roles())).unwrap_or_default();
+        if changes_hands || self.permit.socket().get().is_none() {
+            self.charge_socket(gateway, principal, gateway.entitlement(principal, roles).class);
+        }
+        if is_first {
+            let kind = match is_http2 {
                 true => ConnectionKind::ParallelRequests,
                 false => ConnectionKind::Requests,
             };
@@ -224,7 +251,10 @@ pub(super) struct ClientWatcher {
 
 impl ClientWatcher {
     /// The stream of a client; its timer begins now.
-    pub(super) fn watch(stream: TcpStream, connection: Arc<ClientConnection>) -> IdleStream<Self> {
+    pub(super) fn watch(
+        stream: MeteredStream,
+        connection: Arc<ClientConnection>,
+    ) -> IdleStream<Self> {
         let watcher = Self { connection, is_patient: false };
         watcher.limit_unread(&stream);
         IdleStream::new(stream, watcher)
@@ -232,11 +262,12 @@ impl ClientWatcher {
 
     /// Without a limit the system waits a quarter of an hour for a client that is gone: an event stream sends little, and its
     /// socket takes all of it. But the limit also ends the connection of a client that sends for longer and reads afterwards.
-    fn limit_unread(&self, stream: &TcpStream) {
+    fn limit_unread(&self, stream: &MeteredStream) {
         #[cfg(target_os = "linux")]
         {
             let limit_ms = if self.is_patient { 0 } else { IDLE_TIMEOUT.as_millis() as u32 };
-            let _later = rustix::net::sockopt::set_tcp_user_timeout(stream, limit_ms);
+            let _later = stream
+                .configure(|it| Ok(rustix::net::sockopt::set_tcp_user_timeout(it, limit_ms)?));
         }
         #[cfg(not(target_os = "linux"))]
         let _has_no_limit = stream;
@@ -244,6 +275,8 @@ impl ClientWatcher {
 }
 
 impl Watcher for ClientWatcher {
+    type Stream = MeteredStream;
+
     // The stream is dropped at once, or after the pause of a refusal.
     const SENDS_SHUTDOWN: bool = false;
 
@@ -251,7 +284,7 @@ impl Watcher for ClientWatcher {
         IDLE_TIMEOUT
     }
 
-    fn observe(&mut self, stream: &TcpStream, outcome: Outcome) {
+    fn observe(&mut self, stream: &MeteredStream, outcome: Outcome) {
         let is_patient = self.connection.reads_last.load(Ordering::Relaxed);
         if is_patient != self.is_patient {
             self.is_patient = is_patient;

@@ -37,6 +37,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::handshake::Credentials;
 use quorate_protocol::read::{Fetch, Level, Query, Read};
+use quorate_runtime::memory::SocketAccount;
 
 /// How long a request waits for its answer; longer than the opening of a session may take.
 const ANSWER_TIME: Duration = Duration::from_secs(15);
@@ -56,6 +57,7 @@ pub(crate) struct Requester {
     pub(crate) freshness: (Level, Option<Index>),
     /// The idempotency key that [`Self::command`] sends.
     pub(crate) key: Option<RequestKey>,
+    socket: Option<SocketAccount>,
 }
 
 /// A change that a session has been given.
@@ -88,6 +90,7 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
             rules,
             freshness: (Level::Local, None),
             key: None,
+            socket: None,
         };
         // Before that nothing is read of the body, and the answer says nothing about topics.
         requester.open().await?;
@@ -99,6 +102,7 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
                 connection.count_for(&context.gateway, admitted.session)?;
             }
             connection.authenticated();
+            requester.socket = connection.own_socket();
         }
         if let Some(memory) = parts.extensions.get::<Arc<RequestMemory>>() {
             memory.charge(requester.claim()?).await?;
@@ -144,7 +148,8 @@ impl Requester {
 
     /// The memory for one body of the requester.
     pub(crate) fn upload(&self) -> Upload {
-        self.caller.admitted.get().map(|admitted| Upload::of(&admitted.buffers)).unwrap_or_default()
+        let admitted = self.caller.admitted.get();
+        admitted.map(|it| Upload::of(&it.buffers, self.socket.as_ref())).unwrap_or_default()
     }
 
     /// Waits until a session is open for [`submit`](Self::submit): the same as before, unless it has ended. If the rules

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use crate::problem::Problem;
 use quorate_protocol::ErrorCode;
-use quorate_runtime::memory::{BufferAccount, InputGate};
+use quorate_runtime::memory::{BufferAccount, InputGate, SocketAccount};
 
 /// The default counts nothing, for the small bodies of clients that are not known yet.
 #[derive(Debug, Default)]
@@ -18,15 +18,27 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    pub(super) fn of(account: &BufferAccount) -> Self {
+    /// The upload is refused with the reason if `socket` has to give way.
+    pub(super) fn of(account: &BufferAccount, socket: Option<&SocketAccount>) -> Self {
         let overdue = Arc::<Notify>::default();
         let notify = Arc::clone(&overdue);
-        Self { gate: InputGate::new(account.for_transfer(move || notify.notify_one())), overdue }
+        let account = account.for_transfer(move || notify.notify_one());
+        if let Some(socket) = socket {
+            socket.charge_to(&account);
+        }
+        Self { gate: InputGate::new(account), overdue }
     }
 
     /// Waits until more may be read of at most `length` bytes, of which `received` have arrived.
-    pub(crate) async fn admitted(&mut self, length: usize, received: usize) {
-        poll_fn(|context| self.gate.poll_admitted(context, length, received)).await;
+    ///
+    /// # Errors
+    /// [`Problem`]: the node has no memory for the waiting bytes.
+    pub(crate) async fn admitted(&mut self, length: usize, received: usize) -> Result<(), Problem> {
+        tokio::select! {
+            biased;
+            () = poll_fn(|context| self.gate.poll_admitted(context, length, received)) => Ok(()),
+            () = self.overdue.notified() => Err(self.refusal()),
+        }
     }
 
     /// Waits for the next part.
@@ -40,11 +52,13 @@ impl Upload {
         tokio::select! {
             biased;
             part = part => part,
-            () = self.overdue.notified() => {
-                let reason = self.gate.account().and_then(BufferAccount::reason_for_disconnection);
-                Err(Problem::new(ErrorCode::Overloaded, reason.unwrap_or_default()))
-            }
+            () = self.overdue.notified() => Err(self.refusal()),
         }
+    }
+
+    fn refusal(&self) -> Problem {
+        let reason = self.gate.account().and_then(BufferAccount::reason_for_disconnection);
+        Problem::new(ErrorCode::Overloaded, reason.unwrap_or_default())
     }
 
     /// Ends the body or line, which counts until the last slice of the result is dropped.

@@ -152,6 +152,8 @@ pub(super) struct Place {
 }
 
 impl Watcher for Place {
+    type Stream = tokio::net::TcpStream;
+
     const SENDS_SHUTDOWN: bool = true;
 
     fn idle_timeout(&self) -> Duration {

@@ -130,7 +130,7 @@ async fn whole(
     loop {
         let expected = length.unwrap_or(if received.len() < LARGE_BYTES { 0 } else { most });
         let since = clock.now();
-        upload.admitted(expected, received.len()).await;
+        upload.admitted(expected, received.len()).await?;
         until += clock.since(since);
         match upload.unless_overdue(in_time(until, parts.next())).await? {
             None => return Ok(Some(upload.finish(received.into()))),

@@ -142,6 +142,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
 
     /// Makes large messages of the client wait for memory of this account.
     pub(super) fn charge_to(&mut self, account: BufferAccount) {
+        self.connection.permit().socket().charge_to(&account);
         self.socket.get_mut().gate = InputGate::new(account);
     }
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import mqtt_packets as p
 
+from crowds import sockets
 from crowds.clients import QUOTA_EXCEEDED, Http, Mqtt, Refused, WebSocket
 from crowds.nodes import MIB, Checks, Cluster
 
@@ -108,6 +109,19 @@ async def buffers(cluster: Cluster) -> None:
         cluster.until(lambda: cluster.metric("buffer_bytes") == cluster.metric("transfers_waiting") == 0)
 
 
+async def socket_buffers(cluster: Cluster) -> None:
+    for newcomer, users in (("ann", ["greedy"]), ("bob", cluster.users(100))):
+        held = await sockets.overflow(cluster, users * (sockets.UPLOADERS // len(users)))
+        await others_work(cluster, newcomer)
+        for name in ("backend", "admin"):
+            await round_trip(cluster, name, MIB)
+        usage = list(map(json.loads, cluster.quorate("sessions", "usage", "--json").splitlines()))
+        assert any(row["resource"] == "socket_bytes" for row in usage), usage
+        for client in held:
+            client.close()
+        cluster.until(lambda: cluster.metric("socket_bytes") == cluster.metric("transfers_waiting") == 0)
+
+
 async def streamed_topics(cluster: Cluster) -> None:
     """The paths that these event streams receive would not fit into the memory of the node."""
     lines = (json.dumps({"path": f"wide/{number:01000}", "value": "v"}) for number in range(WIDE_TOPICS))
@@ -132,5 +146,6 @@ CHECKS: Checks = {
     "connection_memory": (partial(connections, "connection_memory"), SMALL_NODE),
     "open_files": (open_files, {}),
     "buffer_bytes": (buffers, SMALL_NODE),
+    "socket_bytes": (socket_buffers, sockets.SETTINGS),
     "streamed_topics": (streamed_topics, SMALL_NODE),
 }

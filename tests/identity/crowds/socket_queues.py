@@ -20,20 +20,20 @@ def queued_bytes(ports: set[int]) -> int:
     return sum(int(size, 16) for row in rows if int(row[1][-4:], 16) in ports for size in row[4].split(":"))
 
 
-def resident_bytes(pid: int) -> int:
-    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+def resident_bytes(pid: int, figure: str) -> int:
+    found = re.search(rf"{figure}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
     return int(found[1]) * 1024 if found else 0
 
 
 @contextmanager
-def peak_mib_with_sockets(cluster: Cluster, node: int) -> Iterator[Future[float]]:
+def peak_mib_with_sockets(cluster: Cluster, node: int, figure: str = "VmRSS") -> Iterator[Future[float]]:
     """The result is available after the block."""
     ports, pid, is_over = {cluster.port(key, node) for key in PORTS}, cluster.processes[node].pid, threading.Event()
 
     def sample() -> float:
         peak = 0
         while not is_over.wait(INTERVAL_S):
-            peak = max(peak, resident_bytes(pid) + queued_bytes(ports))
+            peak = max(peak, resident_bytes(pid, figure) + queued_bytes(ports))
         return peak / MIB
 
     with ThreadPoolExecutor(1) as sampler:

@@ -12,10 +12,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from crowds.clients import Client, Http, Mqtt, WebSocket
+from crowds.clients import Client, Http, Mqtt, Refused, WebSocket
+from crowds.link import Link
 from crowds.nodes import MIB, Cluster
 
 RECEIVERS, UPLOADERS, BROWSERS, BURST_UPLOADERS = 1000, 500, 320, 3000
+# Their sockets need more memory than the node has.
+TCP_BURST_UPLOADERS = 2000
 SLOW_BYTES_PER_S = 128 * 1024
 TRANSFER_TIMEOUT_S = 180
 # A node closes a QUIC connection that is silent for much longer.
@@ -46,7 +49,7 @@ class Crowd:
     quic_retries: int = 0
     quic_process: subprocess.Popen[str] | None = None
 
-    async def log_in(self, protocol: type[Client], count: int, bytes_per_s: int = SLOW_BYTES_PER_S) -> None:
+    async def log_in(self, protocol: type[Client], count: int, bytes_per_s: float = SLOW_BYTES_PER_S) -> None:
         self.clients = [protocol(self.cluster, name, self.node, bytes_per_s) for name in self.cluster.users(count)]
         await self.in_groups(lambda client: client.log_in())
 
@@ -90,6 +93,32 @@ async def upload(protocol: type[Client], crowd: Crowd) -> None:
     for topic in UPLOADS:
         _, stored = crowd.cluster.request("backend", "GET", f"/v1/topics/{topic}", node=crowd.node)
         assert stored in (value for _, path, value in sent if path == topic), f"{topic} has none of the uploads"
+
+
+async def burst(protocol: type[Client], crowd: Crowd) -> None:
+    """The node has to disconnect a part of the clients, which reconnect as devices do."""
+
+    async def persist(client: Client, path: str, value: bytes) -> None:
+        while True:
+            try:
+                if client.link.socket.fileno() < 0:
+                    client.link = Link(math.inf)
+                    await client.log_in()
+                return await client.publish(path, value)
+            except (ConnectionError, Refused):
+                client.close()
+                client.retries += 1
+                await asyncio.sleep(random.uniform(1, 10))
+
+    await crowd.log_in(protocol, TCP_BURST_UPLOADERS, math.inf)
+    value = large_value(f"{protocol.__name__} burst")
+    crowd.on_start()
+    await complete(
+        persist(client, UPLOADS[number % len(UPLOADS)], value) for number, client in enumerate(crowd.clients)
+    )
+    for topic in UPLOADS:
+        _, stored = crowd.cluster.request("backend", "GET", f"/v1/topics/{topic}", node=crowd.node)
+        assert stored == value, f"{topic} has none of the uploads"
 
 
 async def initial(protocol: type[Client], crowd: Crowd) -> None:
@@ -206,4 +235,7 @@ PHASES: dict[str, Callable[[Crowd], Coroutine[None, None, None]]] = {
     "quic_requests": quic_requests,
     "quic_burst": partial(quic_upload, BURST_UPLOADERS, math.inf),
     "together": together,
+    "mqtt_burst": partial(burst, Mqtt),
+    "websocket_burst": partial(burst, WebSocket),
+    "http_burst": partial(burst, Http),
 }

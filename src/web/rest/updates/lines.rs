@@ -124,8 +124,11 @@ impl Lines {
                     self.body.next().await
                 }
                 false => {
-                    if is_long {
-                        self.upload.admitted(LINE_BYTES_MAX, self.buffer.len()).await;
+                    if is_long
+                        && let Err(refusal) =
+                            self.upload.admitted(LINE_BYTES_MAX, self.buffer.len()).await
+                    {
+                        return Some(Err(self.give_up(refusal)));
                     }
                     let begun = || Clock::system().now() + self.timeout;
                     let next = in_time(*until.get_or_insert_with(begun), self.body.next());

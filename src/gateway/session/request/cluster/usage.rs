@@ -12,7 +12,7 @@ use quorate_protocol::read::Answer;
 
 /// The principals that are listed for each resource.
 const LISTED_MAX: usize = 5;
-const RESOURCES: [&str; 8] = [
+const RESOURCES: [&str; 9] = [
     "connections",
     "detached_sessions",
     "session_bytes",
@@ -21,9 +21,10 @@ const RESOURCES: [&str; 8] = [
     "mqtt_topics",
     "buffer_bytes",
     "request_bytes",
+    "socket_bytes",
 ];
 
-/// Looks at the principals that have sessions. The buffers and requests cover only this node.
+/// Looks at the principals that have sessions. The buffers, requests and sockets cover only this node.
 pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<Answer, Answer> {
     let sessions = view.sessions();
     let mut rankings = RESOURCES.map(|resource| (resource, 0, BTreeSet::new()));
@@ -39,6 +40,7 @@ pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<A
             view.topics().of_messages().count_of(principal),
             context.buffers.used_by(principal) as usize,
             context.permits.request_bytes.used_by(principal) as usize,
+            context.sockets.used_by(principal) as usize,
         ];
         for ((_, total, largest), used) in rankings.iter_mut().zip(amounts).filter(|it| it.1 > 0) {
             *total += used;

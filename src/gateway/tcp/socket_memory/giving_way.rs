@@ -1,0 +1,136 @@
+//! Decides which sockets give way when the kernel keeps more for them than the node has room for. Pure.
+
+use std::collections::HashMap;
+
+use quorate_domain::limits::{ClientClass, Demand, FairShare};
+use quorate_runtime::memory::Holder;
+
+/// An ordinary client has this much under way at any moment.
+const ORDINARY_BYTES: u64 = 64 * 1024;
+/// Holders count as equally large within this step, which exceeds a default receive buffer. The longest wait then decides.
+const STEP_BYTES: u64 = 256 * 1024;
+/// A holder with one message of any size may use the reserve.
+const MESSAGE_BYTES: u64 = 2 * 1024 * 1024;
+const RESERVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
+
+/// What the kernel keeps for one socket.
+#[derive(Debug, Clone)]
+pub(super) struct Holding {
+    pub(super) cookie: u64,
+    pub(super) holder: Holder,
+    pub(super) bytes: u64,
+    /// The number of the measurement since which the socket has held memory.
+    pub(super) since: u64,
+}
+
+/// The cookies of the sockets that do not fit into `limit_bytes` after all smaller holders have been served.
+///
+/// `reserved_by` gives the memory that a principal has for large messages. These transfers are about to finish, and would never
+/// do so if their sockets counted as larger than the sockets that wait.
+pub(super) fn refused(
+    mut holdings: Vec<Holding>,
+    limit_bytes: u64,
+    reserved_by: impl Fn(&str) -> u64,
+) -> Vec<u64> {
+    if holdings.iter().map(|it| it.bytes).sum::<u64>() <= limit_bytes {
+        return Vec::new();
+    }
+    let reserve = (limit_bytes / 8).max(RESERVE_BYTES_MIN);
+    let open = limit_bytes.saturating_sub(reserve);
+    let pool = FairShare::new(open, reserve).with_unit(MESSAGE_BYTES);
+    // One principal can be a whole fleet, whose ordinary clients must outlast its large transfers.
+    holdings.sort_by_key(|it| (it.bytes > ORDINARY_BYTES, it.since, it.cookie));
+    let mut by_holder: HashMap<&Holder, u64> = HashMap::new();
+    let mut ranked = Vec::new();
+    for holding in &holdings {
+        let own = by_holder.entry(&holding.holder).or_default();
+        *own += holding.bytes;
+        let Holder { class, principal } = &holding.holder;
+        let tier = match *own {
+            ..=ORDINARY_BYTES => 0,
+            own if *class != ClientClass::EndUser && own <= open / 4 => 1,
+            _ => 2,
+        };
+        let steps = own.saturating_sub(reserved_by(principal).min(MESSAGE_BYTES)) / STEP_BYTES;
+        ranked.push(((tier, steps, holding.since, holding.cookie), *own, holding));
+    }
+    ranked.sort_by_key(|(rank, ..)| *rank);
+    let (mut total, mut refused) = (0, Vec::new());
+    for (_, own, holding) in ranked {
+        if pool.admits(holding.holder.class, Demand { total: total + holding.bytes, own }) {
+            total += holding.bytes;
+        } else {
+            refused.push(holding.cookie);
+        }
+    }
+    refused
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientClass::{Administrator, Backend, EndUser};
+    use super::*;
+
+    const LIMIT: u64 = 48 << 20;
+    const WAITING: u64 = 128 << 10;
+
+    /// Each group has a name, a class, a number of sockets, a number of principals, and the bytes of one socket.
+    fn kept(groups: &[(&str, ClientClass, u64, u64, u64)], reserved: &str) -> Vec<u64> {
+        let sockets = (0..).zip(groups).flat_map(|(since, &(name, class, count, users, bytes))| {
+            (0..count).map(move |number| Holding {
+                cookie: since << 32 | number,
+                holder: Holder { class, principal: format!("{name}{}", number % users).into() },
+                bytes,
+                since,
+            })
+        });
+        let mut kept: Vec<_> = groups.iter().map(|group| group.2).collect();
+        let reserved_by = |name: &str| if name == reserved { MESSAGE_BYTES } else { 0 };
+        for cookie in refused(sockets.collect(), LIMIT, reserved_by) {
+            kept[(cookie >> 32) as usize] -= 1;
+        }
+        assert!(kept.iter().zip(groups).map(|(count, it)| count * it.4).sum::<u64>() <= LIMIT);
+        kept
+    }
+
+    #[test]
+    fn nobody_gives_way_within_the_limit() {
+        assert_eq!(kept(&[("fleet", EndUser, 384, 1, WAITING)], ""), [384]);
+    }
+
+    #[test]
+    fn greedy_users_displace_no_newcomer() {
+        for users in [1, 100] {
+            let groups = [
+                ("greedy", EndUser, 3_000, users, WAITING),
+                ("new", EndUser, 1, 1, WAITING),
+                ("service", Backend, 1, 1, 6 << 20),
+                ("admin", Administrator, 1, 1, 1 << 20),
+            ];
+            let kept = kept(&groups, "");
+            assert!(kept[0] >= 190 && kept[1..] == [1, 1, 1], "{kept:?}");
+        }
+    }
+
+    #[test]
+    fn a_crowd_of_equals_keeps_the_longest_waits_and_the_running_transfers() {
+        let groups = [
+            ("running", EndUser, 1, 1, 1 << 20),
+            ("early", EndUser, 200, 200, WAITING),
+            ("late", EndUser, 3_000, 3_000, WAITING - 999),
+            ("ordinary", EndUser, 100, 100, 20_000),
+        ];
+        let kept = kept(&groups, "running0");
+        assert_eq!([kept[0], kept[1], kept[3]], [1, 200, 100]);
+    }
+
+    #[test]
+    fn a_fleet_of_one_backend_keeps_its_ordinary_clients_and_displaces_no_end_user() {
+        let groups = [
+            ("fleet", Backend, 3_000, 1, WAITING),
+            ("fleet", Backend, 100, 1, 20_000),
+            ("new", EndUser, 1, 1, 1 << 20),
+        ];
+        assert_eq!(kept(&groups, "")[1..], [100, 1]);
+    }
+}
