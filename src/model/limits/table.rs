@@ -151,6 +151,12 @@ limits! {
         "unused tickets", "request tickets for named users";
     ConsoleLoginRate = "console_login_rate", Principal, Fixed(1),
         "console login a minute (after the first 16)", "retry later";
+    HttpUploads = "http_uploads", Principal, Fixed(16),
+        "HTTP bodies of 64 KiB or more that one node is receiving", "retry later, or give each user an identity";
+    HttpSmallUploads = "http_small_uploads", Principal, Fixed(1_024),
+        "smaller HTTP bodies that one node is receiving", "retry later, or give each user an identity";
+    HttpValueBytes = "http_value_bytes", Principal, Fixed(16 << 20),
+        "bytes of unanswered HTTP writes on one node", "retry later, or give each user an identity";
     EventStreams = "event_streams", Principal, Fixed(512),
         "event streams from one node", "give each user an identity";
     RoleConnections = "role_connections", Principal, Rule,

@@ -25,11 +25,11 @@ const LOG_INS: Quota = Quota { count: 16, per_s: Limit::ConsoleLoginRate.fixed()
 const STREAMS_MAX: usize = Limit::EventStreams.fixed();
 /// Large bodies and long lines of one principal that are being received. Further ones wait, and nothing else does: a client
 /// may take a minute to send one.
-const LARGE_BODIES_MAX: usize = 16;
+const LARGE_BODIES_MAX: usize = Limit::HttpUploads.fixed();
 /// Smaller bodies and lines of one principal that are being received, or wait for room. It may have thousands of connections.
-const SMALL_BODIES_MAX: usize = 1_024;
+const SMALL_BODIES_MAX: usize = Limit::HttpSmallUploads.fixed();
 /// Bytes of one principal's values whose commands have no answer. With more, its requests wait.
-const VALUES_BYTES_MAX: usize = 16 * 1024 * 1024;
+const VALUES_BYTES_MAX: usize = Limit::HttpValueBytes.fixed();
 /// They are counted in units of so many bytes.
 const VALUES_UNIT_BYTES: usize = 1024;
 /// So many accounts are kept before idle ones are looked for.

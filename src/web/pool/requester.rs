@@ -358,9 +358,16 @@ fn version_of_rules(context: &WebContext) -> u64 {
 ///
 /// # Errors
 /// [`Problem`]: too many of its values wait.
-pub(crate) async fn in_turn<T>(waiting: impl Future<Output = T>) -> Result<T, Problem> {
+pub(crate) async fn in_turn<T>(
+    limit: Limit,
+    waiting: impl Future<Output = T>,
+) -> Result<T, Problem> {
     tokio::time::timeout(ANSWER_TIME, waiting).await.map_err(|_| {
-        let text = "nothing was changed: too many values from this principal are waiting";
+        quorate_runtime::telemetry::metrics::limit_exceeded(limit);
+        let text = format!(
+            "nothing was changed: too many values from this principal are waiting; {}",
+            limit.exceeded()
+        );
         Problem::new(ErrorCode::Overloaded, text)
     })
 }

@@ -15,6 +15,7 @@ use crate::client_stream::ClientConnection;
 use crate::pool::{Requester, in_turn};
 use crate::problem::Problem;
 use quorate_domain::id::Index;
+use quorate_domain::limits::Limit;
 use quorate_domain::work_queue::{BATCH_JOBS_MAX, JobResult, Queue, Settlement};
 use quorate_gateway::queues::{await_jobs, leased_jobs, queue_for};
 use quorate_protocol::ErrorCode;
@@ -163,8 +164,8 @@ async fn read(
     let in_memory = connection.take_body(&body)?;
     let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
     let _place = match in_memory {
-        Some(_) => in_turn(account.large_body()).await?,
-        None => in_turn(account.small_body()).await?,
+        Some(_) => in_turn(Limit::HttpUploads, account.large_body()).await?,
+        None => in_turn(Limit::HttpSmallUploads, account.small_body()).await?,
     };
     let body = whole(
         requester.upload(),

@@ -21,7 +21,7 @@ use crate::rest::target::{Parameters, topic_path};
 use crate::rest::value::{self, Claim, content_type, of_body, text_of, to_body};
 use crate::rest::{TOPICS, json, paced, whole};
 use quorate_domain::id::Index;
-use quorate_domain::limits::VALUE_BYTES_MAX;
+use quorate_domain::limits::{self, VALUE_BYTES_MAX};
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::work_queue::{AT_HEADER, DELAY_HEADER};
@@ -109,8 +109,8 @@ pub(super) async fn write(
     let in_memory = connection.take_body(&body)?;
     let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
     let place = match in_memory {
-        Some(_) => in_turn(account.large_body()).await?,
-        None => in_turn(account.small_body()).await?,
+        Some(_) => in_turn(limits::Limit::HttpUploads, account.large_body()).await?,
+        None => in_turn(limits::Limit::HttpSmallUploads, account.small_body()).await?,
     };
     let gateway = &requester.context().gateway;
     let reading = whole(requester.upload(), gateway.limits.body_timeout, body, VALUE_BYTES_MAX);
@@ -118,7 +118,7 @@ pub(super) async fn write(
         let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
         Problem::new(ErrorCode::ValueTooLarge, text)
     })?;
-    let room = in_turn(account.room(body.len())).await?;
+    let room = in_turn(limits::Limit::HttpValueBytes, account.room(body.len())).await?;
     drop(place);
     adopt_key(&mut requester, &method, &uri, &headers, &body).await?;
     let turns = requester.turns();

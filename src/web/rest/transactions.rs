@@ -17,6 +17,7 @@ use crate::rest::idempotency::{adopt_key, first_answer};
 use crate::rest::target::Parameters;
 use crate::rest::topic::applied;
 use crate::rest::whole;
+use quorate_domain::limits::Limit;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::json::{DocumentError, TransactionDocument};
@@ -39,8 +40,8 @@ pub(super) async fn apply(
     let in_memory = connection.take_body(&body)?;
     let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
     let place = match in_memory {
-        Some(_) => in_turn(account.large_body()).await?,
-        None => in_turn(account.small_body()).await?,
+        Some(_) => in_turn(Limit::HttpUploads, account.large_body()).await?,
+        None => in_turn(Limit::HttpSmallUploads, account.small_body()).await?,
     };
     let gateway = &requester.context().gateway;
     let bytes_max = TransactionDocument::BYTES_MAX;
@@ -50,7 +51,7 @@ pub(super) async fn apply(
         Problem::new(ErrorCode::ValueTooLarge, text)
     })?;
     check_charset(&headers, &body)?;
-    let room = in_turn(account.room(body.len())).await?;
+    let room = in_turn(Limit::HttpValueBytes, account.room(body.len())).await?;
     drop(place);
     adopt_key(&mut requester, &Method::POST, &uri, &headers, &body).await?;
     let command = requester.turns().run(pin!(command_of(&mut requester, body))).await;

@@ -12,8 +12,9 @@ When one of these limits refuses a command or a client, the error text gives its
 `TooManySessions` (508) for a login, but `StateLimit` (515) for `session_bytes`, `TooManyKeys` (328) for `idempotency_keys`
 and `QuotaExceeded` (324) for `branch_quota`.
 Reads and HTTP requests get `TooManyRequests` (106), and can be repeated later. The exceptions are `http_sessions` (508),
-and `logins` and `password_checks`, which give the retryable `Overloaded` (502).
-MQTT 5 clients get the reason 0x97 (Quota exceeded).
+and `logins`, `password_checks`, `http_uploads`, `http_small_uploads` and `http_value_bytes`, which give the retryable
+`Overloaded` (502) after a wait. MQTT 5 clients get the reason 0x97 (Quota exceeded). The limits `buffer_bytes` and
+[`socket_bytes`](../operate/sizing.md#socket-buffers) disconnect clients with `Overloaded`, which is 0x89 in MQTT 5.
 
 A *shared* limit has a [reserve for small users, backends and administrators](../secure/fair-shares.md).
 [Limits](limits.md) lists the sizes of values and selectors, and the other limits that have separate error codes.";
