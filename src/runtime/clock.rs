@@ -87,6 +87,14 @@ pub fn since_boot() -> Duration {
     Duration::try_from(time).unwrap_or_default()
 }
 
+/// The time for which the calling thread has used a core.
+#[cfg(feature = "server")]
+#[must_use]
+pub fn thread_cpu_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(time).unwrap_or_default()
+}
+
 /// A wall time, milliseconds since 1970, as RFC 3339.
 #[cfg(feature = "server")]
 #[must_use]

@@ -145,6 +145,13 @@ groups:
           summary: 'The state and the clients of {{ $labels.instance }} fill its memory.'
           runbook_url: docs/monitoring.md#quoratememoryfull
 
+      - alert: QuorateSocketsFull
+        expr: increase(quorate_limit_refusals_total{limit="socket_bytes"}[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} disconnects clients, because their socket buffers exceed its memory.'
+          runbook_url: docs/monitoring.md#quoratesocketsfull
+
       - alert: QuorateLoginsWaiting
         expr: quorate_logins_waiting_oldest_seconds > 2
         for: 2m

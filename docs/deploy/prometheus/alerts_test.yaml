@@ -419,6 +419,21 @@ tests:
               summary: 'The state and the clients of n1 fill its memory.'
               runbook_url: docs/monitoring.md#quoratememoryfull
 
+  - name: a burst of uploads overflows the socket buffers of n1
+    interval: 1m
+    input_series:
+      - {series: 'quorate_limit_refusals_total{cluster="prod", instance="n1", limit="socket_bytes"}', values: '0x3 900x10'}
+      - {series: 'quorate_limit_refusals_total{cluster="prod", instance="n2", limit="locks"}', values: '0x3 900x10'}
+    alert_rule_test:
+      - {alertname: QuorateSocketsFull, eval_time: 12m}
+      - alertname: QuorateSocketsFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: prod, instance: n1, limit: socket_bytes, severity: warning}
+            exp_annotations:
+              summary: 'n1 disconnects clients, because their socket buffers exceed its memory.'
+              runbook_url: docs/monitoring.md#quoratesocketsfull
+
   - name: sessions fall behind again and again
     interval: 1m
     input_series:

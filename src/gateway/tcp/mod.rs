@@ -97,12 +97,6 @@ impl TcpPort {
     }
 }
 
-/// The kernel takes no further writes for a connection that has this many unsent bytes. By default, it keeps a copy of up to
-/// 4 MiB for each slow client, which counts against a container's memory limit. Bytes in flight are not limited, so a long
-/// link keeps its throughput.
-#[cfg(target_os = "linux")]
-const UNSENT_BYTES_MAX: u32 = 16 * 1024;
-
 /// Opens a TCP port with a long backlog; [`TcpListener::bind`] allows only 128 connections to wait.
 ///
 /// # Errors
@@ -111,9 +105,6 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Connections of the previous run may still be closing.
     socket.set_reuseaddr(true)?;
-    // Accepted connections inherit the option. A sandbox that lacks it keeps the kernel's default.
-    #[cfg(target_os = "linux")]
-    let _unlimited = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
@@ -338,19 +329,5 @@ mod tests {
             |_| std::net::TcpStream::connect_timeout(&port.local, Duration::from_secs(20));
         let waiting: io::Result<Vec<_>> = (0..count).map(connect).collect();
         assert_eq!(waiting.unwrap().len(), count);
-    }
-
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn the_kernel_keeps_little_for_a_client_that_does_not_read() {
-        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
-        let client = TcpSocket::new_v4().unwrap();
-        client.set_recv_buffer_size(16 * 1024).unwrap();
-        let _client = client.connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, _) = listener.accept().await.unwrap();
-        stream.writable().await.unwrap();
-        let value = vec![0; 1 << 20];
-        let taken: usize = std::iter::from_fn(|| stream.try_write(&value).ok()).sum();
-        assert!((1..128 * 1024).contains(&taken), "the kernel has taken {taken} bytes");
     }
 }

@@ -158,6 +158,7 @@ pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
             x_forwarded_for: settings.client.x_forwarded_for.clone(),
         },
         packet_bytes_max: u16::try_from(settings.client.packet_bytes).unwrap_or(u16::MAX),
+        is_memory_full: quorate_runtime::memory::pressure::is_full,
         ..EndpointLimits::default()
     }
 }

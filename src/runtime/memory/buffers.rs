@@ -4,6 +4,7 @@
 //! been encoded, and needs a reservation before that only while memory is [scarce](BufferAccount::is_scarce). Small messages never
 //! wait. While a transfer waits or the pool overflows, the clients that hold memory for too long are disconnected.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -109,6 +110,11 @@ impl Buffers {
     /// The bytes that are counted for a principal.
     pub fn used_by(&self, principal: &str) -> u64 {
         self.lock().used_by(principal)
+    }
+
+    /// The same for each principal that has any.
+    pub fn used_by_all(&self) -> HashMap<Arc<str>, u64> {
+        self.lock().used_by_all()
     }
 
     /// Follows the capacity, and disconnects the clients that keep others waiting.

@@ -107,6 +107,10 @@ impl Ledger {
         self.usage.by_principal.get(principal).copied().unwrap_or(0)
     }
 
+    pub(super) fn used_by_all(&self) -> HashMap<Arc<str>, u64> {
+        self.usage.by_principal.clone()
+    }
+
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }

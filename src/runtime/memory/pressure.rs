@@ -1,11 +1,14 @@
-//! Tells the program's allocator whether the node is close to its memory limit.
+//! Tells the program's allocator and the listeners whether the node is close to its memory limit.
 //!
 //! An allocator keeps freed pages for a moment, because it will probably need them again. Large transfers free so much within
 //! that moment that a node could exceed its limit although everything that it uses fits.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::BASE_BYTES;
+use super::{BASE_BYTES, MIB};
+
+/// The memory that stays free for the program's file, and for the input that arrives until a node can react.
+const MARGIN_BYTES: u64 = 48 * MIB;
 
 static LIMIT_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
 static SOCKET_BYTES: AtomicU64 = AtomicU64::new(0);
@@ -18,6 +21,20 @@ pub fn set_limit(bytes: u64) {
 /// Records the memory that the kernel keeps for the node's sockets, which counts against the same limit.
 pub fn set_socket_bytes(bytes: u64) {
     SOCKET_BYTES.store(bytes, Ordering::Relaxed);
+}
+
+/// The part of a node's memory that its process and its sockets may fill. A larger node has faster links.
+#[must_use]
+pub fn usable_bytes(limit_bytes: u64) -> u64 {
+    (limit_bytes - limit_bytes / 32).saturating_sub(MARGIN_BYTES)
+}
+
+/// Whether the process and its sockets have filled that part.
+#[must_use]
+pub fn is_full() -> bool {
+    let bytes =
+        crate::platform::allocated_bytes().unwrap_or(0) + SOCKET_BYTES.load(Ordering::Relaxed);
+    bytes > usable_bytes(LIMIT_BYTES.load(Ordering::Relaxed))
 }
 
 /// Whether freed pages should return to the operating system at once. `was_high` is the previous result.
@@ -36,7 +53,6 @@ fn threshold(limit_bytes: u64, was_high: bool) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::MIB;
     use super::*;
 
     #[test]

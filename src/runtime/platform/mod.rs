@@ -18,11 +18,19 @@ pub use {linux::*, linux_sockets::*};
 
 /// The memory that the kernel keeps for one TCP socket, with its overhead.
 #[cfg(feature = "server")]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SocketUsage {
     pub cookie: u64,
     pub input_bytes: u64,
     /// The present size of the receive buffer.
     pub input_bytes_max: u64,
     pub output_bytes: u64,
+}
+
+#[cfg(feature = "server")]
+impl SocketUsage {
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.input_bytes + self.output_bytes
+    }
 }

@@ -365,9 +365,14 @@ events! {
         is stopping. Otherwise, correct the setting that the field `reason` names, and restart the node."]
     ADDRESS_MISSING = "Q-314";
     /// The node cannot measure the kernel's buffers of its TCP clients, so it does not limit them.
-    #[remedy = "Allow the address family `AF_NETLINK` and load the kernel module `tcp_diag`. Otherwise, set `limits.memory_bytes` \
-        below the container's limit by 128 KiB for each TCP client that may send a large message at the same time."]
+    #[remedy = "Allow the address family `AF_NETLINK` and load the kernel module `tcp_diag`. Otherwise, give the container \
+        [room for these buffers](../operate/sizing.md#choose-the-memory-of-a-node) above `limits.memory_bytes`."]
     SOCKETS_UNMEASURED = "Q-315";
+    /// The node has disconnected TCP clients to stay within its memory. The field `largest` names the principal that held the most,
+    /// or an address whose clients had not logged in. The line appears at most every 10 s.
+    #[remedy = "Add memory, spread large uploads over time, or limit the connections of that user. See \
+        [Socket buffers](../operate/sizing.md#socket-buffers)."]
+    SOCKETS_FULL = "Q-316";
 
     /// The client port is open.
     #[remedy = "Nothing."]

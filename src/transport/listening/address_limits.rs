@@ -107,8 +107,13 @@ impl AddressLimits {
             .is_some_and(|open| 2 * open / QUIC_WEIGHT >= self.open_max() || *open >= free_files)
     }
 
+    /// The unauthenticated connections of all addresses, in QUIC connections.
+    pub(super) fn open_count(&self) -> usize {
+        self.open_total / QUIC_WEIGHT
+    }
+
     fn open_max(&self) -> usize {
-        match self.open_total / QUIC_WEIGHT < CROWD {
+        match self.open_count() < CROWD {
             true => self.per_address_max,
             false => self.per_address_max.min(CROWDED_PER_ADDRESS_MAX),
         }

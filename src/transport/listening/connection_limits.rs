@@ -20,6 +20,8 @@ use quorate_runtime::rate_limit::{NetworkQueues, QueuePlace};
 
 /// An address with at most so many waiting TCP connections may use the reserve of the queues.
 const FEW_QUEUED: u64 = 512;
+/// The unauthenticated connections from which on QUIC clients wait while the memory is full.
+const FEW_UNAUTHENTICATED: usize = 256;
 
 /// Limits of an endpoint's incoming connections.
 #[derive(Debug, Clone)]
@@ -43,6 +45,8 @@ pub struct EndpointLimits {
     pub trusted_proxies: TrustedProxies,
     /// The longest packet in either direction, as UDP payload: 1,200 to [`PACKET_BYTES_MAX`].
     pub packet_bytes_max: u16,
+    /// Whether the node has no memory for further logins. The limits of addresses do not bound their sum.
+    pub is_memory_full: fn() -> bool,
 }
 
 impl Default for EndpointLimits {
@@ -55,6 +59,7 @@ impl Default for EndpointLimits {
             proxies: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             packet_bytes_max: PACKET_BYTES_MAX,
+            is_memory_full: || false,
         }
     }
 }
@@ -109,6 +114,19 @@ impl ConnectionLimits {
         network.map_or(AddressState::Allowed, |network| {
             self.address_limits().address_state(network, self.clock.now())
         })
+    }
+
+    /// The state of an address for a new QUIC connection. The gateway limits the memory of logins over TCP.
+    pub(super) fn quic_state(&self, address: SocketAddr) -> AddressState {
+        let (state, open) = (self.address_state(address), self.address_limits().open_count());
+        match state {
+            AddressState::Allowed
+                if open >= FEW_UNAUTHENTICATED && (self.limits.is_memory_full)() =>
+            {
+                AddressState::AtLimit
+            }
+            state => state,
+        }
     }
 
     pub(super) fn is_half_full(&self, address: SocketAddr) -> bool {
@@ -409,6 +427,23 @@ mod tests {
         }
         drop(open);
         assert_eq!(limits.address_state(address), AddressState::Allowed);
+    }
+
+    #[test]
+    fn the_logins_of_many_addresses_wait_while_the_memory_is_full() {
+        let cases: [(fn() -> bool, usize); 2] = [(|| false, 2_000), (|| true, FEW_UNAUTHENTICATED)];
+        for (is_memory_full, expected) in cases {
+            let limits = EndpointLimits { is_memory_full, ..EndpointLimits::default() };
+            let limits = Arc::new(ConnectionLimits::new(limits));
+            let addresses = (0..2_000_u32).map(|it| SocketAddr::from((it.to_be_bytes(), 1)));
+            let open: Vec<_> = addresses
+                .filter(|it| limits.quic_state(*it) == AddressState::Allowed)
+                .filter_map(|it| limits.permit(it))
+                .collect();
+            assert_eq!(open.len(), expected);
+            open[0].authenticated();
+            assert_eq!(limits.quic_state("10.0.0.1:1".parse().unwrap()), AddressState::Allowed);
+        }
     }
 
     #[test]

@@ -171,7 +171,7 @@ impl Endpoint {
                 Inner::Quic(endpoint) => {
                     let incoming = endpoint.accept().await?;
                     let address_state =
-                        self.connection_limits.address_state(incoming.remote_address());
+                        self.connection_limits.quic_state(incoming.remote_address());
                     let half_open = self.connection_limits.half_open.load(Ordering::Relaxed);
                     let asked = half_open >= self.connection_limits.limits.unvalidated_max
                         || address_state == AddressState::AtLimit;

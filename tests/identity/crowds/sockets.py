@@ -1,27 +1,32 @@
 """Crowds fill the kernel's buffers of their TCP connections, which the node has to keep within its memory."""
 
 import asyncio
+import os
 import socket
 from contextlib import suppress
 
 import mqtt_packets as p
 
 from crowds.clients import Mqtt, Refused
-from crowds.nodes import MIB, Cluster
+from crowds.nodes import MIB, Checks, Cluster
 from crowds.socket_queues import peak_mib_with_sockets
 
 MEMORY_MIB = 256
 SETTINGS = {"limits_memory_bytes": f"{MEMORY_MIB}MiB", "limits_state_bytes": "32MiB", "limits_journal_bytes": "16MiB"}
-UPLOADERS = 2400
+UPLOADERS, SUBSCRIBERS, STRANGERS, ADDRESSES = 2400, 2400, 2400, 16
 # This exceeds the default receive buffer.
 UNFINISHED_BYTES = 160_000
 
 
+async def logged_in(clients: list[Mqtt]) -> list[Mqtt]:
+    for first in range(0, len(clients), 50):
+        await asyncio.gather(*(client.log_in() for client in clients[first : first + 50]))
+    return clients
+
+
 async def fill(cluster: Cluster, names: list[str]) -> list[Mqtt]:
     """The clients begin large uploads, and never finish them."""
-    held = [Mqtt(cluster, name) for name in names]
-    for first in range(0, len(held), 50):
-        await asyncio.gather(*(client.log_in() for client in held[first : first + 50]))
+    held = await logged_in([Mqtt(cluster, name) for name in names])
     beginning = p.publish("stalled", bytes(MIB), qos=1)[:UNFINISHED_BYTES]
     for client in held:
         client.link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
@@ -54,5 +59,51 @@ async def overflow(cluster: Cluster, names: list[str]) -> list[Mqtt]:
     assert peak.result() < MEMORY_MIB, f"the node and its sockets have used {peak.result():.0f} MiB"
     assert any("limit socket_bytes" in reason for reason in told), set(told)
     assert cluster.refusals("socket_bytes") > before, "the disconnections were not counted"
+    assert "Q-316" in cluster.log(), "the disconnections were not logged"
     assert cluster.metric("socket_bytes") > cluster.metric("socket_limit_bytes") / 2, "too many were disconnected"
     return held
+
+
+async def stalled_subscribers(cluster: Cluster) -> None:
+    """The node holds its output back, so nobody is disconnected."""
+    clients = [Mqtt(cluster, "backend") for _ in range(SUBSCRIBERS)]
+    for client in clients:
+        # With the defaults of loopback, the node's kernel takes large segments.
+        client.link.socket.close()
+        client.link.socket = socket.socket()
+        client.link.socket.setblocking(False)
+    await asyncio.gather(*(client.subscribe("firmware") for client in await logged_in(clients)))
+    value = os.urandom(100_000).hex().encode()
+    with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
+        cluster.put("firmware", value, 0)
+        await asyncio.sleep(7)
+        for client in clients:
+            assert await client.receive() == value
+            client.close()
+    assert peak.result() < MEMORY_MIB, f"the node and its sockets have used {peak.result():.0f} MiB"
+    assert cluster.refusals("socket_bytes") == 0
+
+
+async def unfinished_logins(cluster: Cluster) -> None:
+    """The node reads these packets before it knows anybody to charge for them."""
+    packet, held = p.connect("x", user="u", password="p" * 60_000, will=p.will("w", bytes(65_000)))[:-1], []
+    user = await Mqtt(cluster, "ann").log_in()
+    with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
+        for number in range(STRANGERS):
+            source = (f"127.0.1.{1 + number % ADDRESSES}", 0)
+            held.append(socket.create_connection(("127.0.0.1", cluster.port("mqtt_listen", 0)), None, source))
+            with suppress(OSError):
+                held[-1].send(packet, socket.MSG_DONTWAIT)
+            await asyncio.sleep(0.001)
+        await user.publish("before", b"still connected")
+        await (await Mqtt(cluster, "bob").log_in()).publish("after", bytes(MIB))
+        await asyncio.sleep(1)
+    for stranger in held:
+        stranger.close()
+    assert peak.result() < MEMORY_MIB, f"the node and its sockets have used {peak.result():.0f} MiB"
+
+
+CHECKS: Checks = {
+    "stalled_subscribers": (stalled_subscribers, SETTINGS),
+    "unfinished_logins": (unfinished_logins, SETTINGS),
+}

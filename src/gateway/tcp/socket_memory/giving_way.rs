@@ -1,6 +1,7 @@
 //! Decides which sockets give way when the kernel keeps more for them than the node has room for. Pure.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use quorate_domain::limits::{ClientClass, Demand, FairShare};
 use quorate_runtime::memory::Holder;
@@ -13,11 +14,23 @@ const STEP_BYTES: u64 = 256 * 1024;
 const MESSAGE_BYTES: u64 = 2 * 1024 * 1024;
 const RESERVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
-/// What the kernel keeps for one socket.
+/// The order in which holders are served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    Ordinary,
+    /// Moderate backends and administrators, and as many logins as fit into half of the pool, because any of them may be either.
+    Preferred,
+    Large,
+    FurtherLogins,
+}
+
+/// The memory of one socket.
 #[derive(Debug, Clone)]
 pub(super) struct Holding {
     pub(super) cookie: u64,
     pub(super) holder: Holder,
+    /// False until the client has logged in. The holder is its address then.
+    pub(super) is_known: bool,
     pub(super) bytes: u64,
     /// The number of the measurement since which the socket has held memory.
     pub(super) since: u64,
@@ -25,12 +38,12 @@ pub(super) struct Holding {
 
 /// The cookies of the sockets that do not fit into `limit_bytes` after all smaller holders have been served.
 ///
-/// `reserved_by` gives the memory that a principal has for large messages. These transfers are about to finish, and would never
+/// `reserved` is the memory that each principal has for large messages. These transfers are about to finish, and would never
 /// do so if their sockets counted as larger than the sockets that wait.
 pub(super) fn refused(
     mut holdings: Vec<Holding>,
     limit_bytes: u64,
-    reserved_by: impl Fn(&str) -> u64,
+    reserved: &HashMap<Arc<str>, u64>,
 ) -> Vec<u64> {
     if holdings.iter().map(|it| it.bytes).sum::<u64>() <= limit_bytes {
         return Vec::new();
@@ -47,12 +60,23 @@ pub(super) fn refused(
         *own += holding.bytes;
         let Holder { class, principal } = &holding.holder;
         let tier = match *own {
-            ..=ORDINARY_BYTES => 0,
-            own if *class != ClientClass::EndUser && own <= open / 4 => 1,
-            _ => 2,
+            _ if !holding.is_known => Tier::FurtherLogins,
+            ..=ORDINARY_BYTES => Tier::Ordinary,
+            own if *class != ClientClass::EndUser && own <= open / 4 => Tier::Preferred,
+            _ => Tier::Large,
         };
-        let steps = own.saturating_sub(reserved_by(principal).min(MESSAGE_BYTES)) / STEP_BYTES;
+        let reserved_bytes = reserved.get(principal).map_or(0, |it| MESSAGE_BYTES.min(*it));
+        let steps = own.saturating_sub(reserved_bytes) / STEP_BYTES;
         ranked.push(((tier, steps, holding.since, holding.cookie), *own, holding));
+    }
+    // An ordinary login must not wait behind the large requests of its own address, or of a thousand others.
+    ranked.sort_by_key(|(rank, _, holding)| (holding.bytes > ORDINARY_BYTES, *rank));
+    let mut login_bytes = 0;
+    for ((tier, ..), _, holding) in ranked.iter_mut().filter(|it| !it.2.is_known) {
+        login_bytes += holding.bytes;
+        if login_bytes <= open / 2 {
+            *tier = Tier::Preferred;
+        }
     }
     ranked.sort_by_key(|(rank, ..)| *rank);
     let (mut total, mut refused) = (0, Vec::new());
@@ -80,13 +104,14 @@ mod tests {
             (0..count).map(move |number| Holding {
                 cookie: since << 32 | number,
                 holder: Holder { class, principal: format!("{name}{}", number % users).into() },
+                is_known: !name.starts_with("address"),
                 bytes,
                 since,
             })
         });
         let mut kept: Vec<_> = groups.iter().map(|group| group.2).collect();
-        let reserved_by = |name: &str| if name == reserved { MESSAGE_BYTES } else { 0 };
-        for cookie in refused(sockets.collect(), LIMIT, reserved_by) {
+        let reserved = [(reserved.into(), MESSAGE_BYTES)].into();
+        for cookie in refused(sockets.collect(), LIMIT, &reserved) {
             kept[(cookie >> 32) as usize] -= 1;
         }
         assert!(kept.iter().zip(groups).map(|(count, it)| count * it.4).sum::<u64>() <= LIMIT);
@@ -122,6 +147,18 @@ mod tests {
         ];
         let kept = kept(&groups, "running0");
         assert_eq!([kept[0], kept[1], kept[3]], [1, 200, 100]);
+    }
+
+    #[test]
+    fn logins_and_known_users_do_not_displace_each_other() {
+        let logins = ("address", EndUser, 100, 1, WAITING);
+        assert_eq!(kept(&[("user", EndUser, 3_000, 3_000, WAITING), logins], "")[1], 100);
+        let groups = [
+            ("address", EndUser, 3_000, 1_000, WAITING),
+            ("address", EndUser, 100, 1, 20_000),
+            ("user", EndUser, 100, 100, WAITING),
+        ];
+        assert_eq!(kept(&groups, "")[1..], [100, 100]);
     }
 
     #[test]

@@ -1,18 +1,25 @@
 //! Keeps the kernel's buffers of TCP clients within the node's memory, because a container's memory limit counts them.
 //!
 //! The kernel accepts input without asking the node, so this memory is measured instead of reserved. The sockets may use what the
-//! process leaves. From half of that on, the node writes in small pieces and narrows large receive buffers. At the limit, the
-//! largest holders are disconnected.
+//! process leaves. Output needs credit, which keeps it to a quarter of that. Above half of the limit, large receive buffers are
+//! narrowed. At the limit, the largest holders are disconnected. Connections that have not logged in belong to no pool, so their
+//! memory in the process counts here too.
 
+mod departures;
 mod giving_way;
+mod measurement;
+mod narrowing;
+mod output_credit;
 mod review;
 mod schedule;
 mod stream;
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Thread;
 
+use self::output_credit::OutputCredit;
 pub use self::stream::MeteredStream;
 use self::stream::Socket;
 use crate::context::GatewayContext;
@@ -25,7 +32,10 @@ pub(crate) struct SocketMemory {
     by_cookie: Mutex<HashMap<u64, Arc<Socket>>>,
     by_principal: Mutex<HashMap<Arc<str>, u64>>,
     bytes: AtomicU64,
-    is_scarce: AtomicBool,
+    /// What all connections have ever taken before their logins.
+    login_bytes: AtomicU64,
+    output: OutputCredit,
+    reviewer: OnceLock<Thread>,
 }
 
 impl SocketMemory {
@@ -38,8 +48,14 @@ impl SocketMemory {
         lock(&self.by_principal).get(principal).copied().unwrap_or(0)
     }
 
-    fn is_scarce(&self) -> bool {
-        self.is_scarce.load(Ordering::Relaxed)
+    fn socket(&self, cookie: u64) -> Option<Arc<Socket>> {
+        lock(&self.by_cookie).get(&cookie).cloned()
+    }
+
+    fn wake_review(&self) {
+        if let Some(thread) = self.reviewer.get() {
+            thread.unpark();
+        }
     }
 }
 

@@ -6,13 +6,12 @@ use tokio::time::Instant;
 
 /// Less than this on the whole machine is not worth a measurement.
 const NEGLIGIBLE_BYTES: u64 = 8 * 1024 * 1024;
-/// The sockets fill at most half of their room between two checks, unless they grow faster than this.
+/// Less growth since the last measurement is no burst.
+const GROWTH_BYTES_MIN: u64 = 2 * 1024 * 1024;
+/// The sockets fill at most half of their room between two steps, unless they grow faster than this.
 const BYTES_PER_MS: u64 = 1024 * 1024;
-const PAUSE_MS_MIN: u64 = 10;
+const PAUSE_MS_MIN: u64 = 5;
 const PAUSE_MS_MAX: u64 = 1_000;
-/// The pause after a measurement as a multiple of its duration, near the limit and far from it.
-const URGENT_FACTOR: u32 = 3;
-const CALM_FACTOR: u32 = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
@@ -22,61 +21,76 @@ pub(super) enum Step {
     Forget,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Schedule {
-    measured: Option<(Instant, Duration)>,
-    measured_bytes: u64,
-    /// The growth on the whole machine since the last measurement.
-    lowest_bytes: Option<u64>,
-    estimate_bytes: u64,
+/// The figures that are cheap to read.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Reading {
+    /// The memory of all TCP sockets of the machine, if the system reports it.
+    pub(super) machine_bytes: Option<u64>,
+    /// What all connections have ever taken before their logins.
+    pub(super) login_bytes: u64,
+    /// The memory that the process leaves, which can be less than the limit.
+    pub(super) room_bytes: u64,
+    pub(super) limit_bytes: u64,
 }
 
+/// The last measurement.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Measured {
+    pub(super) bytes: u64,
+    pub(super) ended: Instant,
+    pub(super) cpu_time: Duration,
+    pub(super) has_refused: bool,
+    /// The reading before the measurement, with the lowest figure of the machine since then.
+    pub(super) base: Reading,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule(Option<Measured>);
+
 impl Schedule {
-    /// `machine_bytes` is the memory of all TCP sockets of the machine, if the system reports it.
-    pub(super) fn step(
-        &mut self,
-        machine_bytes: Option<u64>,
-        limit_bytes: u64,
-        now: Instant,
-    ) -> Step {
-        self.estimate_bytes = self.measured_bytes;
-        if let Some(bytes) = machine_bytes {
-            let lowest = self.lowest_bytes.map_or(bytes, |it| it.min(bytes));
-            self.lowest_bytes = Some(lowest);
-            self.estimate_bytes = (self.measured_bytes + bytes - lowest).min(bytes);
-            if bytes < NEGLIGIBLE_BYTES && self.measured.is_some() {
-                self.measured_bytes = 0;
-                return Step::Forget;
-            }
-        }
-        let Some((ended, took)) = self.measured else { return Step::Measure };
-        let pause = match machine_bytes.is_none() || self.estimate_bytes > limit_bytes / 2 {
-            true => took * URGENT_FACTOR,
-            false => (took * CALM_FACTOR).max(Duration::from_millis(PAUSE_MS_MAX)),
-        };
-        if now >= ended + pause { Step::Measure } else { Step::Wait }
+    pub(super) fn record(&mut self, measured: Measured) {
+        self.0 = Some(measured);
     }
 
-    pub(super) fn record(
-        &mut self,
-        bytes: u64,
-        machine_bytes: Option<u64>,
-        began: Instant,
-        ended: Instant,
-    ) {
-        // A measurement that the scheduler has interrupted must not delay the next one for long.
-        let took = ended.saturating_duration_since(began);
-        let took = self
-            .measured
-            .map_or(took, |(_, before)| took.min(before * 2 + Duration::from_millis(1)));
-        self.measured = Some((ended, took));
-        (self.measured_bytes, self.estimate_bytes, self.lowest_bytes) =
-            (bytes, bytes, machine_bytes);
+    /// The present memory of the sockets, if all growth on the machine is theirs.
+    pub(super) fn estimate_bytes(&self, reading: Reading) -> Option<u64> {
+        let measured_bytes = self.0.map_or(0, |it| it.bytes);
+        Some(reading.machine_bytes?.min(measured_bytes + self.growth_bytes(reading)))
+    }
+
+    fn growth_bytes(&self, reading: Reading) -> u64 {
+        let lowest = self.0.and_then(|it| it.base.machine_bytes).unwrap_or(0);
+        reading.machine_bytes.unwrap_or(0).saturating_sub(lowest)
+    }
+
+    pub(super) fn step(&mut self, reading: Reading, needs_output: bool, now: Instant) -> Step {
+        let Reading { machine_bytes, login_bytes, room_bytes, limit_bytes } = reading;
+        let estimate = self.estimate_bytes(reading).unwrap_or(u64::MAX);
+        let grows = self.growth_bytes(reading) >= GROWTH_BYTES_MIN;
+        let Some(last) = &mut self.0 else { return Step::Measure };
+        last.base.machine_bytes = last.base.machine_bytes.min(machine_bytes);
+        let logins = login_bytes - last.base.login_bytes;
+        let logins_press =
+            logins >= GROWTH_BYTES_MIN && estimate.saturating_add(logins) > room_bytes / 2;
+        let pause = if last.has_refused || grows && estimate > limit_bytes / 4 * 3 {
+            Duration::ZERO
+        } else if logins_press || estimate > limit_bytes || grows && estimate > limit_bytes / 2 {
+            last.cpu_time * 3
+        } else if machine_bytes.is_some_and(|bytes| bytes < NEGLIGIBLE_BYTES) {
+            last.bytes = 0;
+            return Step::Forget;
+        } else if needs_output {
+            last.cpu_time * 10
+        } else {
+            (last.cpu_time * 100).clamp(Duration::from_secs(1), Duration::from_secs(2))
+        };
+        if now >= last.ended + pause { Step::Measure } else { Step::Wait }
     }
 
     /// The time until the next [`Self::step`].
-    pub(super) fn pause(&self, limit_bytes: u64) -> Duration {
-        let ms = limit_bytes.saturating_sub(self.estimate_bytes) / 2 / BYTES_PER_MS;
+    pub(super) fn pause(&self, reading: Reading) -> Duration {
+        let bytes = self.estimate_bytes(reading).or_else(|| self.0.map(|it| it.bytes)).unwrap_or(0);
+        let ms = reading.limit_bytes.saturating_sub(bytes) / 2 / BYTES_PER_MS;
         Duration::from_millis(ms.clamp(PAUSE_MS_MIN, PAUSE_MS_MAX))
     }
 }
@@ -88,17 +102,38 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
+    /// The steps after a measurement of empty sockets. Each has the machine's MiB, the MiB of logins, and a time in ms.
+    fn steps<const N: usize>(first_mib: u64, readings: [(u64, u64, u64); N]) -> [Step; N] {
+        let reading = |machine, logins| Reading {
+            machine_bytes: Some(machine * MIB),
+            login_bytes: logins * MIB,
+            room_bytes: 100 * MIB,
+            limit_bytes: 100 * MIB,
+        };
+        let (ended, cpu_time) = (Clock::system().now(), Duration::from_millis(20));
+        let base = reading(first_mib, 0);
+        let mut schedule =
+            Schedule(Some(Measured { bytes: 0, ended, cpu_time, has_refused: false, base }));
+        assert_eq!(schedule.pause(base), Duration::from_millis(50));
+        readings.map(|(machine, logins, ms)| {
+            schedule.step(reading(machine, logins), false, ended + Duration::from_millis(ms))
+        })
+    }
+
     #[test]
     fn the_sockets_of_other_programs_cause_measurements_only_while_they_grow() {
-        let start = Clock::system().now();
-        let at = |ms| start + Duration::from_millis(ms);
-        let mut schedule = Schedule::default();
-        assert_eq!(schedule.step(Some(900 * MIB), 100 * MIB, at(0)), Step::Measure);
-        schedule.record(0, Some(900 * MIB), at(0), at(20));
-        assert_eq!(schedule.pause(100 * MIB), Duration::from_millis(50));
-        let mut step = |mib, ms| schedule.step(Some(mib * MIB), 100 * MIB, at(ms));
-        assert_eq!([step(920, 100), step(800, 200)], [Step::Wait; 2]);
-        assert_eq!([step(860, 300), step(800, 2_020)], [Step::Measure; 2]);
-        assert_eq!(step(1, 2_100), Step::Forget);
+        assert_eq!(steps(900, [(920, 0, 100), (800, 0, 1_900)]), [Step::Wait; 2]);
+        assert_eq!(steps(900, [(800, 0, 100), (860, 0, 200)]), [Step::Wait, Step::Measure]);
+        assert_eq!(steps(900, [(900, 0, 2_000), (1, 0, 2_100)]), [Step::Measure, Step::Forget]);
+    }
+
+    #[test]
+    fn a_burst_near_the_limit_is_measured_at_once() {
+        assert_eq!(steps(0, [(60, 0, 1), (80, 0, 2)]), [Step::Wait, Step::Measure]);
+    }
+
+    #[test]
+    fn logins_are_measured_although_their_sockets_are_empty() {
+        assert_eq!(steps(0, [(0, 10, 100), (0, 60, 200)]), [Step::Forget, Step::Measure]);
     }
 }

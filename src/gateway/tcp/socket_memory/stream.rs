@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
@@ -12,15 +12,23 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::output_credit::Mode;
 use super::{SocketMemory, lock};
 use crate::tcp::proxy_protocol::Peek;
 use quorate_domain::limits::{ClientClass, Exceeded};
-use quorate_runtime::memory::{Holder, SocketAccount};
+use quorate_runtime::memory::{BufferAccount, Holder, SocketAccount};
 use quorate_runtime::platform;
 use quorate_runtime::telemetry::metrics;
 
-/// The unsent output of a socket while memory is scarce.
+/// The unsent output of a socket in [`Mode::Pieces`].
 const PIECE_BYTES: usize = 4 * 1024;
+/// In [`Mode::Bounded`], the kernel takes no further writes beyond this many unsent bytes. Bytes in flight are not limited, so a
+/// long link keeps its throughput.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 16 * 1024;
+/// The estimated memory of a connection that has not logged in, without its input, and with the most input that it can keep.
+const LOGIN_BYTES_MIN: u64 = 16 * 1024;
+const LOGIN_BYTES_MAX: u64 = 256 * 1024;
 
 /// A connection whose memory counts for its client.
 #[derive(Debug)]
@@ -28,7 +36,10 @@ pub struct MeteredStream {
     socket: Arc<Socket>,
     memory: Arc<SocketMemory>,
     cookie: Option<u64>,
-    writes_pieces: bool,
+    mode: Mode,
+    /// Small writes spend the credit together, because all workers share it.
+    unspent_bytes: usize,
+    is_known: bool,
 }
 
 #[derive(Debug)]
@@ -37,15 +48,31 @@ pub(super) struct Socket {
     stream: Mutex<Option<TcpStream>>,
     client: Mutex<(IpAddr, Option<SocketAccount>)>,
     is_leaving: AtomicBool,
+    login_bytes: AtomicU64,
 }
 
 impl Socket {
-    /// An address is charged until its client has logged in.
-    pub(super) fn holder(&self) -> Holder {
-        let (address, account) = &*lock(&self.client);
-        let unknown =
-            || Holder { class: ClientClass::EndUser, principal: address.to_string().into() };
-        account.as_ref().and_then(SocketAccount::get).map_or_else(unknown, |it| it.holder())
+    /// The holder, and whether the client has logged in. Its address is charged until then.
+    pub(super) fn holder(&self) -> (Holder, bool) {
+        if let Some(account) = self.account() {
+            return (account.holder(), true);
+        }
+        let principal = lock(&self.client).0.to_string().into();
+        (Holder { class: ClientClass::EndUser, principal }, false)
+    }
+
+    fn account(&self) -> Option<BufferAccount> {
+        lock(&self.client).1.as_ref().and_then(SocketAccount::get)
+    }
+
+    /// The estimated memory in the process, until the client has logged in.
+    pub(super) fn login_bytes(&self) -> u64 {
+        let bytes = self.login_bytes.load(Ordering::Relaxed);
+        if bytes > 0 && self.account().is_some() {
+            self.login_bytes.store(0, Ordering::Relaxed);
+            return 0;
+        }
+        bytes
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -55,10 +82,12 @@ impl Socket {
     /// Lets the connection end with an error that names the limit.
     pub(super) fn begin_leaving(&self, exceeded: Exceeded) {
         self.is_leaving.store(true, Ordering::Relaxed);
-        let account = lock(&self.client).1.as_ref().and_then(SocketAccount::get);
-        match account {
+        match self.account() {
             Some(account) => account.disconnect(exceeded),
-            None => metrics::limit_exceeded(exceeded.limit),
+            None => {
+                metrics::limit_exceeded(exceeded.limit);
+                self.reset();
+            }
         }
     }
 
@@ -96,9 +125,17 @@ impl MeteredStream {
             stream: Mutex::new(Some(stream)),
             client: Mutex::new((address, None)),
             is_leaving: AtomicBool::new(false),
+            login_bytes: AtomicU64::new(0),
         });
         lock(&memory.by_cookie).extend(cookie.map(|cookie| (cookie, Arc::clone(&socket))));
-        Self { socket, memory: Arc::clone(memory), cookie, writes_pieces: false }
+        Self {
+            socket,
+            memory: Arc::clone(memory),
+            cookie,
+            mode: Mode::Free,
+            unspent_bytes: 0,
+            is_known: false,
+        }
     }
 
     pub(in crate::tcp) fn belongs_to(&self, address: IpAddr, account: Option<SocketAccount>) {
@@ -129,17 +166,50 @@ impl MeteredStream {
         self.configure(ready).map_or(true, |ready| ready.is_some_and(|it| it.is_read_closed()))
     }
 
-    /// Follows the scarcity of memory, and returns whether the next write has to be a small piece.
-    fn writes_pieces(&mut self) -> bool {
-        let is_scarce = self.memory.is_scarce();
-        #[cfg(target_os = "linux")]
-        if is_scarce != self.writes_pieces {
-            let unsent_bytes = if is_scarce { 1 } else { crate::tcp::UNSENT_BYTES_MAX };
-            let _unlimited =
-                self.configure(|it| SockRef::from(it).set_tcp_notsent_lowat(unsent_bytes));
+    fn count_for_login(&mut self, bytes: usize) {
+        self.is_known = self.socket.account().is_some();
+        if !self.is_known {
+            let before = self.socket.login_bytes.load(Ordering::Relaxed);
+            let after = (before.max(LOGIN_BYTES_MIN) + bytes as u64).min(LOGIN_BYTES_MAX);
+            self.socket.login_bytes.store(after, Ordering::Relaxed);
+            self.memory.login_bytes.fetch_add(after - before, Ordering::Relaxed);
         }
-        self.writes_pieces = is_scarce;
-        is_scarce
+    }
+
+    /// Writes `slices` as far as the node's credit allows. `write` is the ordinary way to do so.
+    fn poll_write_on_credit(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+        write: impl FnOnce(Pin<&mut TcpStream>, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let mode = self.memory.output.mode();
+        if std::mem::replace(&mut self.mode, mode) != mode {
+            self.limit_unsent();
+        }
+        let written = ready!(match mode {
+            Mode::Pieces => self.poll_write_piece(context, slices),
+            Mode::Free | Mode::Bounded => self.socket.poll(|stream| write(stream, context)),
+        })?;
+        self.unspent_bytes += written;
+        if self.unspent_bytes >= PIECE_BYTES
+            && self.memory.output.spend(std::mem::take(&mut self.unspent_bytes) as u64)
+        {
+            self.memory.wake_review();
+        }
+        Poll::Ready(Ok(written))
+    }
+
+    fn limit_unsent(&self) {
+        #[cfg(target_os = "linux")]
+        {
+            let bytes = match self.mode {
+                Mode::Free => 0,
+                Mode::Bounded => UNSENT_BYTES_MAX,
+                Mode::Pieces => 1,
+            };
+            let _unlimited = self.configure(|it| SockRef::from(it).set_tcp_notsent_lowat(bytes));
+        }
     }
 
     fn poll_write_piece(
@@ -171,7 +241,7 @@ impl Drop for MeteredStream {
     fn drop(&mut self) {
         if self.socket.is_leaving() {
             self.socket.reset();
-        } else if self.memory.is_scarce() {
+        } else if self.memory.output.mode() == Mode::Pieces {
             // The kernel keeps the unsent output of a closed socket for minutes, beyond the limit on connections.
             #[cfg(target_os = "linux")]
             let _lingers = self.configure(|it| {
@@ -197,11 +267,16 @@ impl Peek for MeteredStream {
 
 impl AsyncRead for MeteredStream {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.socket.poll(|stream| stream.poll_read(context, buffer))
+        let before = buffer.filled().len();
+        let read = self.socket.poll(|stream| stream.poll_read(context, buffer));
+        if !self.is_known {
+            self.count_for_login(buffer.filled().len() - before);
+        }
+        read
     }
 }
 
@@ -211,10 +286,9 @@ impl AsyncWrite for MeteredStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match self.writes_pieces() {
-            true => self.poll_write_piece(context, &[IoSlice::new(bytes)]),
-            false => self.socket.poll(|stream| stream.poll_write(context, bytes)),
-        }
+        self.poll_write_on_credit(context, &[IoSlice::new(bytes)], |stream, context| {
+            stream.poll_write(context, bytes)
+        })
     }
 
     fn poll_write_vectored(
@@ -222,10 +296,9 @@ impl AsyncWrite for MeteredStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.writes_pieces() {
-            true => self.poll_write_piece(context, slices),
-            false => self.socket.poll(|stream| stream.poll_write_vectored(context, slices)),
-        }
+        self.poll_write_on_credit(context, slices, |stream, context| {
+            stream.poll_write_vectored(context, slices)
+        })
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -271,7 +344,7 @@ mod tests {
     #[tokio::test]
     async fn a_slow_client_holds_one_piece_while_memory_is_scarce_and_gets_all_bytes() {
         let memory = Arc::<SocketMemory>::default();
-        memory.is_scarce.store(true, Ordering::Relaxed);
+        memory.output.renew(0, 0, 0);
         let (mut stream, mut client, address) = connected(&memory).await;
         let value: Vec<_> = (0..1_000_000_u32).map(|it| (it % 251) as u8).collect();
         let reading = async {
@@ -283,6 +356,17 @@ mod tests {
         };
         let (written, received) = tokio::join!(stream.write_all(&value), reading);
         assert!(written.is_ok() && received == value);
+    }
+
+    #[tokio::test]
+    async fn the_kernel_keeps_much_for_a_client_that_does_not_read_only_while_there_is_room() {
+        for (held_bytes, expected) in [(0, 128 * 1024..usize::MAX), (1 << 28, 1..128 * 1024)] {
+            let memory = Arc::<SocketMemory>::default();
+            memory.output.renew(0, held_bytes, 1 << 31);
+            let (mut stream, _client, _) = connected(&memory).await;
+            let taken = stream.write(&vec![0; 1 << 20]).await.unwrap();
+            assert!(expected.contains(&taken), "the kernel has taken {taken} bytes");
+        }
     }
 
     #[tokio::test]

@@ -1,0 +1,71 @@
+//! Sorts the kernel's figures by what the node can do about each socket.
+
+use std::io;
+use std::sync::Arc;
+
+use super::stream::Socket;
+use super::{SocketMemory, lock};
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::platform::{self, SocketUsage};
+
+/// The buffers of a socket up to this size are part of the estimate for its connection.
+const COVERED_BYTES: u64 = 8 * 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct Measurement {
+    /// The sockets that can give way.
+    pub(super) large: Vec<Large>,
+    pub(super) covered_bytes: u64,
+    /// The memory of closed sockets, which the node cannot free.
+    pub(super) closed_bytes: u64,
+    /// The memory of all sockets that are not covered, and the part of it that is output.
+    pub(super) bytes: u64,
+    pub(super) output_bytes: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Large {
+    pub(super) socket: Arc<Socket>,
+    pub(super) usage: SocketUsage,
+    /// The estimated memory in the process, if the client has not logged in.
+    pub(super) login_bytes: u64,
+}
+
+impl Measurement {
+    pub(super) fn take(memory: &SocketMemory) -> io::Result<Self> {
+        let mut found = HashMap::default();
+        let listeners = lock(&memory.listeners).clone();
+        for listener in listeners {
+            platform::socket_usage(listener, |usage| {
+                if usage.bytes() > 0 {
+                    found.insert(usage.cookie, usage);
+                }
+            })?;
+        }
+        let mut measurement = Self::default();
+        for (&cookie, socket) in &*lock(&memory.by_cookie) {
+            let usage = found
+                .remove(&cookie)
+                .unwrap_or_else(|| SocketUsage { cookie, ..SocketUsage::default() });
+            let login_bytes = socket.login_bytes();
+            if usage.bytes() + login_bytes <= COVERED_BYTES {
+                measurement.covered_bytes += usage.bytes();
+                continue;
+            }
+            measurement.count(usage);
+            if !socket.is_leaving() {
+                measurement.large.push(Large { socket: Arc::clone(socket), usage, login_bytes });
+            }
+        }
+        for usage in found.into_values() {
+            measurement.closed_bytes += usage.bytes();
+            measurement.count(usage);
+        }
+        Ok(measurement)
+    }
+
+    fn count(&mut self, usage: SocketUsage) {
+        self.bytes += usage.bytes();
+        self.output_bytes += usage.output_bytes;
+    }
+}
