@@ -254,6 +254,9 @@ impl Server {
             extensions.insert(ConnectInfo(remote));
             extensions.insert(Arc::clone(&client.connection));
             let (version, connection) = (request.version(), Arc::clone(&client.connection));
+            if version < Version::HTTP_2 {
+                connection.expect_body(request.body().size_hint().upper());
+            }
             let gateway = Arc::clone(&web.gateway);
             let upgrade = request.headers().get(header::UPGRADE);
             let is_websocket =

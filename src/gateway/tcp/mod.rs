@@ -42,6 +42,8 @@ use quorate_transport::{ConnectionPermit, Endpoint, ForwardedHeader, QueuedConne
 
 /// What a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The encrypted output that waits for a slow client. The default of 64 KiB would far exceed the estimate for a connection.
+const ENCRYPTED_BYTES_MAX: usize = 16 * 1024;
 /// Pause after an accept that failed, as it does while no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a connection whose client broke a limit is neither read nor closed. It counts towards the limits meanwhile: a
@@ -291,7 +293,10 @@ pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
         () = stop.stopped() => return None,
     };
     let error = match accepted {
-        Ok(Ok(stream)) => return Some(stream),
+        Ok(Ok(mut stream)) => {
+            stream.get_mut().1.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
+            return Some(stream);
+        }
         Ok(Err(error)) => error,
         Err(_) => io::Error::from(io::ErrorKind::TimedOut),
     };

@@ -1,21 +1,47 @@
-//! Names the client that is charged for the kernel's buffers of a connection.
+//! Names the client that is charged for the buffers of a TCP connection.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::BufferAccount;
 
 /// Empty until the client has logged in; clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct SocketAccount(Arc<Mutex<Option<BufferAccount>>>);
+pub struct SocketAccount(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    account: Mutex<Option<BufferAccount>>,
+    kept_bytes: AtomicU64,
+    backlog_bytes: AtomicU64,
+}
 
 impl SocketAccount {
     /// The account is [disconnected](BufferAccount::disconnect) if the socket has to give way.
     pub fn charge_to(&self, account: &BufferAccount) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(account.clone());
+        *self.0.account.lock().unwrap_or_else(PoisonError::into_inner) = Some(account.clone());
     }
 
     #[must_use]
     pub fn get(&self) -> Option<BufferAccount> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.account.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Records memory that a library keeps for the connection beyond its estimate, and frees only when it ends.
+    pub fn keep(&self, bytes: u64) {
+        self.0.kept_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Records the copies of output that pile up while the socket takes no more.
+    pub fn expect_backlog(&self, bytes: u64) {
+        self.0.backlog_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The recorded memory. `is_blocked` says whether the socket takes no more output.
+    #[must_use]
+    pub fn kept_bytes(&self, is_blocked: bool) -> u64 {
+        let backlog_bytes =
+            if is_blocked { self.0.backlog_bytes.load(Ordering::Relaxed) } else { 0 };
+        self.0.kept_bytes.load(Ordering::Relaxed) + backlog_bytes
     }
 }

@@ -21,7 +21,7 @@ use quorate_gateway::context::admission::{ConnectionKind, ConnectionSlot};
 use quorate_gateway::tcp::{MeteredStream, REFUSED_PAUSE};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
-use quorate_runtime::memory::SocketAccount;
+use quorate_runtime::memory::{LARGE_BYTES, SocketAccount};
 use quorate_runtime::supervisor::Placement;
 use quorate_transport::ConnectionPermit;
 
@@ -31,6 +31,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const BODIES_MAX: usize = Limit::LargeBodies.fixed();
 /// From so many bytes on a body is large.
 const LARGE_BODY_BYTES: u64 = 64 * 1024;
+/// The memory of an HTTP/2 connection until it is counted, and the input buffer of an HTTP/1 connection after a large body.
+const LIBRARY_BYTES: u64 = 48 * 1024;
 
 /// What the node knows of a client's connection. Handlers find it among the extensions of a request.
 #[derive(Debug)]
@@ -87,8 +89,16 @@ impl ClientConnection {
     /// The socket of a reverse proxy carries the requests of many clients at once, so none of them is charged for it.
     pub(super) fn begin_http2(&self, gateway: &GatewayContext, proxy: Option<IpAddr>) {
         self.is_http2.store(true, Ordering::Relaxed);
+        self.permit.socket().keep(LIBRARY_BYTES);
         if let Some(address) = proxy {
             self.charge_socket(gateway, &address.to_string(), ClientClass::Backend);
+        }
+    }
+
+    /// Records the body of an HTTP/1 request. A buffer that has grown for it never shrinks.
+    pub(super) fn expect_body(&self, bytes_max: Option<u64>) {
+        if bytes_max.is_none_or(|bytes| bytes >= LARGE_BYTES as u64) {
+            self.permit.socket().keep(LIBRARY_BYTES);
         }
     }
 
@@ -145,6 +155,9 @@ impl ClientConnection {
             };
             let slot = gateway.take_slot(principal, roles, kind, false);
             let slot = slot.inspect_err(|_| self.refuse())?;
+            if is_http2 {
+                self.permit.socket().keep(0);
+            }
             let gives_way = Arc::clone(&self.gives_way);
             self.slot.get_or_init(|| slot).ends_by(gateway, move || gives_way.notify_one());
         }

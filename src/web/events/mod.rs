@@ -38,6 +38,8 @@ use quorate_protocol::handshake::{Credentials, StartFrom};
 const RETRY_MS: u32 = 1_000;
 /// Parts of the stream that the connection has not taken: the next is written when it asks for more.
 const PARTS_MAX: usize = 1;
+/// The parts that wait in the channel and in the HTTP library for a slow client.
+const BACKLOG_BYTES: u64 = 48 * 1024;
 /// The `id` of a page whose values are incomplete, or may be wrong. No log has this lineage, so that the next stream of
 /// the page begins with a reset.
 const NOWHERE: &str = "id: 0:0\n";
@@ -100,6 +102,7 @@ async fn listen(
                 return refuse(problem);
             }
             connection.authenticated();
+            connection.permit().socket().expect_backlog(BACKLOG_BYTES);
             let first = Bytes::from(format!("retry: {RETRY_MS}\n\n"));
             Ok(events(first, Some((parts, connection))))
         }

@@ -24,7 +24,7 @@ use crate::WebContext;
 use crate::client_stream::ClientConnection;
 use crate::problem::Problem;
 use quorate_protocol::ErrorCode;
-use quorate_runtime::memory::InputGate;
+use quorate_runtime::memory::{InputGate, LARGE_BYTES, SocketAccount};
 
 pub(crate) const PATH: &str = "/mqtt";
 /// The standard's name, and the name that clients of MQTT 3.1 ask for.
@@ -85,6 +85,8 @@ pub(crate) async fn upgrade(
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stream = Box::new(ByteStream {
             socket,
+            account: connection.permit().socket().clone(),
+            largest_part: LARGE_BYTES,
             unread: Bytes::new(),
             pings,
             packet_bytes_max,
@@ -98,6 +100,9 @@ pub(crate) async fn upgrade(
 
 struct ByteStream {
     socket: ClientSocket,
+    account: SocketAccount,
+    /// The write buffer of the WebSocket keeps the size of its largest message.
+    largest_part: usize,
     /// The rest of the last message.
     unread: Bytes,
     pings: Interval,
@@ -157,6 +162,10 @@ impl AsyncWrite for ByteStream {
         ready!(self.socket.poll_ready_unpin(context)).map_err(io::Error::other)?;
         let part = Bytes::copy_from_slice(bytes.get(..WRITE_BYTES).unwrap_or(bytes));
         let written = part.len();
+        if written > self.largest_part {
+            self.largest_part = written;
+            self.account.keep(written as u64);
+        }
         self.socket.start_send_unpin(Message::Binary(part)).map_err(io::Error::other)?;
         Poll::Ready(Ok(written))
     }

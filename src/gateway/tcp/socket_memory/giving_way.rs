@@ -17,8 +17,10 @@ const RESERVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The order in which holders are served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tier {
+    /// As many logins as fit into a quarter of the pool, because any of them may be an administrator.
+    FirstLogins,
     Ordinary,
-    /// Moderate backends and administrators, and as many logins as fit into half of the pool, because any of them may be either.
+    /// Moderate backends and administrators, and another quarter of logins.
     Preferred,
     Large,
     FurtherLogins,
@@ -48,7 +50,7 @@ pub(super) fn refused(
     if holdings.iter().map(|it| it.bytes).sum::<u64>() <= limit_bytes {
         return Vec::new();
     }
-    let reserve = (limit_bytes / 8).max(RESERVE_BYTES_MIN);
+    let reserve = (limit_bytes / 8).max(RESERVE_BYTES_MIN).min(limit_bytes / 3);
     let open = limit_bytes.saturating_sub(reserve);
     let pool = FairShare::new(open, reserve).with_unit(MESSAGE_BYTES);
     // One principal can be a whole fleet, whose ordinary clients must outlast its large transfers.
@@ -74,7 +76,9 @@ pub(super) fn refused(
     let mut login_bytes = 0;
     for ((tier, ..), _, holding) in ranked.iter_mut().filter(|it| !it.2.is_known) {
         login_bytes += holding.bytes;
-        if login_bytes <= open / 2 {
+        if login_bytes <= open / 4 {
+            *tier = Tier::FirstLogins;
+        } else if login_bytes <= open / 2 {
             *tier = Tier::Preferred;
         }
     }
@@ -159,6 +163,8 @@ mod tests {
             ("user", EndUser, 100, 100, WAITING),
         ];
         assert_eq!(kept(&groups, "")[1..], [100, 100]);
+        let logins = ("address", EndUser, 100, 1, 20_000);
+        assert_eq!(kept(&[("stalled", EndUser, 4_000, 4_000, 20_000), logins], "")[1], 100);
     }
 
     #[test]

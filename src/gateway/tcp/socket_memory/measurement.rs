@@ -16,6 +16,7 @@ pub(super) struct Measurement {
     /// The sockets that can give way.
     pub(super) large: Vec<Large>,
     pub(super) covered_bytes: u64,
+    pub(super) leaving_process_bytes: u64,
     /// The memory of closed sockets, which the node cannot free.
     pub(super) closed_bytes: u64,
     /// The memory of all sockets that are not covered, and the part of it that is output.
@@ -27,8 +28,8 @@ pub(super) struct Measurement {
 pub(super) struct Large {
     pub(super) socket: Arc<Socket>,
     pub(super) usage: SocketUsage,
-    /// The estimated memory in the process, if the client has not logged in.
-    pub(super) login_bytes: u64,
+    /// The estimated memory in the process that a disconnection would free.
+    pub(super) process_bytes: u64,
 }
 
 impl Measurement {
@@ -47,14 +48,18 @@ impl Measurement {
             let usage = found
                 .remove(&cookie)
                 .unwrap_or_else(|| SocketUsage { cookie, ..SocketUsage::default() });
-            let login_bytes = socket.login_bytes();
-            if usage.bytes() + login_bytes <= COVERED_BYTES {
-                measurement.covered_bytes += usage.bytes();
-                continue;
+            let (process_bytes, is_covered) =
+                (socket.process_bytes(), usage.bytes() <= COVERED_BYTES);
+            match is_covered {
+                true => measurement.covered_bytes += usage.bytes(),
+                false => measurement.count(usage),
             }
-            measurement.count(usage);
-            if !socket.is_leaving() {
-                measurement.large.push(Large { socket: Arc::clone(socket), usage, login_bytes });
+            let usage =
+                if is_covered { SocketUsage { cookie, ..SocketUsage::default() } } else { usage };
+            if socket.is_leaving() {
+                measurement.leaving_process_bytes += process_bytes;
+            } else if usage.bytes() + process_bytes > 0 {
+                measurement.large.push(Large { socket: Arc::clone(socket), usage, process_bytes });
             }
         }
         for usage in found.into_values() {

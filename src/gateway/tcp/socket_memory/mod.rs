@@ -2,8 +2,10 @@
 //!
 //! The kernel accepts input without asking the node, so this memory is measured instead of reserved. The sockets may use what the
 //! process leaves. Output needs credit, which keeps it to a quarter of that. Above half of the limit, large receive buffers are
-//! narrowed. At the limit, the largest holders are disconnected. Connections that have not logged in belong to no pool, so their
-//! memory in the process counts here too.
+//! narrowed. At the limit, the largest holders are disconnected.
+//!
+//! Some memory in the process belongs to no pool: connections that have not logged in, and the buffers of libraries for TLS, HTTP
+//! and WebSocket. It counts here too, but only to choose who gives way when the measured memory is full.
 
 mod departures;
 mod giving_way;
@@ -32,8 +34,6 @@ pub(crate) struct SocketMemory {
     by_cookie: Mutex<HashMap<u64, Arc<Socket>>>,
     by_principal: Mutex<HashMap<Arc<str>, u64>>,
     bytes: AtomicU64,
-    /// What all connections have ever taken before their logins.
-    login_bytes: AtomicU64,
     output: OutputCredit,
     reviewer: OnceLock<Thread>,
 }

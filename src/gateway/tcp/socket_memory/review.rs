@@ -20,16 +20,19 @@ use quorate_runtime::telemetry::{event, metrics};
 
 /// The kernel's records of one socket, which the resident memory does not include.
 const RECORD_BYTES: u64 = 4 * 1024;
-/// The least limit, with which some hundred uploads can wait.
-const LIMIT_BYTES_MIN: u64 = 48 * 1024 * 1024;
-/// The sockets may exceed their limit by this much while clients learn why they are disconnected.
+/// The sockets may take this much from the margin of the node's memory, so that some hundred uploads can always wait.
+const LIMIT_BYTES_LOW: u64 = 48 * 1024 * 1024;
+/// The part of the margin that they leave free, and the limit if even that part is gone.
+const MARGIN_BYTES_MIN: u64 = 24 * 1024 * 1024;
+const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// The sockets may take this much of a whole margin while clients learn why they are disconnected.
 const TOLERATED_BYTES: u64 = 16 * 1024 * 1024;
 
 struct Review {
     memory: Arc<SocketMemory>,
     buffers: Arc<Buffers>,
     clock: Clock,
-    usable_bytes: u64,
+    total_bytes: u64,
     schedule: Schedule,
     narrowing: Narrowing,
     departures: Departures,
@@ -49,7 +52,7 @@ pub(super) fn start(context: &GatewayContext) {
         memory: Arc::clone(&context.sockets),
         buffers: Arc::clone(&context.buffers),
         clock: context.clock,
-        usable_bytes: pressure::usable_bytes(plan.total_bytes.max(plan.needed_bytes(limits))),
+        total_bytes: plan.total_bytes.max(plan.needed_bytes(limits)),
         schedule: Schedule::default(),
         narrowing: Narrowing::default(),
         departures: Departures::default(),
@@ -83,7 +86,7 @@ impl Review {
     /// Returns the time until the next step.
     fn step(&mut self) -> Duration {
         let (mut written, mut reading) = (self.memory.output.written(), self.read());
-        if self.schedule.estimate_bytes(reading) > Some(reading.limit_bytes + TOLERATED_BYTES) {
+        if self.schedule.estimate_bytes(reading) > Some(reading.room_bytes + TOLERATED_BYTES) {
             self.departures.reset_all();
         }
         let needs_output = self.held_output(written, reading).is_some_and(|(held, unmeasured)| {
@@ -111,13 +114,19 @@ impl Review {
     }
 
     fn read(&self) -> Reading {
-        let room_bytes = self.usable_bytes.saturating_sub(self.taken_bytes());
+        let taken_bytes = self.taken_bytes();
         Reading {
             machine_bytes: platform::machine_socket_bytes(),
-            login_bytes: self.memory.login_bytes.load(Ordering::Relaxed),
-            room_bytes,
-            limit_bytes: room_bytes.max(LIMIT_BYTES_MIN),
+            taken_bytes,
+            room_bytes: pressure::usable_bytes(self.total_bytes).saturating_sub(taken_bytes),
+            limit_bytes: self.limit_beside(taken_bytes),
         }
+    }
+
+    fn limit_beside(&self, taken_bytes: u64) -> u64 {
+        let most = self.total_bytes.saturating_sub(taken_bytes + MARGIN_BYTES_MIN);
+        let room = pressure::usable_bytes(self.total_bytes).saturating_sub(taken_bytes);
+        room.max(most.clamp(LIMIT_BYTES_MIN, LIMIT_BYTES_LOW))
     }
 
     /// The memory of the process and of the ordinary sockets.
@@ -158,14 +167,15 @@ impl Review {
         // The measurement has missed a part of the input that arrived during it, and as much arrives during the next one.
         let arrived = platform::machine_socket_bytes().zip(base.machine_bytes);
         let coming_bytes = 2 * arrived.map_or(0, |(after, before)| after.saturating_sub(before));
-        // The memory of logins is part of the process, and can be freed like the memory of sockets.
-        let login_bytes: u64 = large.iter().map(|it| it.login_bytes).sum();
-        let unavailable = self.taken_bytes() + closed_bytes + coming_bytes;
-        let room =
-            (self.usable_bytes + login_bytes).saturating_sub(unavailable).max(LIMIT_BYTES_MIN);
+        let taken_bytes = self.taken_bytes() + coming_bytes;
+        // The holdings include memory of the process, which must not count twice.
+        let process_bytes = large.iter().map(|it| it.process_bytes).sum::<u64>()
+            + measurement.leaving_process_bytes;
+        let room = self.limit_beside((taken_bytes + closed_bytes).saturating_sub(process_bytes));
         let refused = giving_way::refused(holdings, room, &self.buffers.used_by_all());
         if !refused.is_empty() {
-            let is_urgent = bytes - closed_bytes + login_bytes > room + TOLERATED_BYTES;
+            let is_urgent =
+                taken_bytes + bytes > pressure::usable_bytes(self.total_bytes) + TOLERATED_BYTES;
             self.departures.begin(&self.memory, &refused, base.limit_bytes, is_urgent, now);
         }
         if *bytes > base.limit_bytes / 2 {
@@ -178,14 +188,14 @@ impl Review {
     fn take_on(&mut self, measurement: &Measurement) -> Vec<Holding> {
         self.measurements += 1;
         self.covered_bytes = measurement.covered_bytes;
-        let holding = |Large { socket, usage, login_bytes }: &Large| {
+        let holding = |Large { socket, usage, process_bytes }: &Large| {
             let (holder, is_known) = socket.holder();
             let since = self.since.get(&usage.cookie).copied().unwrap_or(self.measurements);
             Holding {
                 cookie: usage.cookie,
                 holder,
                 is_known,
-                bytes: usage.bytes() + login_bytes,
+                bytes: usage.bytes() + process_bytes,
                 since,
             }
         };

@@ -26,8 +26,8 @@ pub(super) enum Step {
 pub(super) struct Reading {
     /// The memory of all TCP sockets of the machine, if the system reports it.
     pub(super) machine_bytes: Option<u64>,
-    /// What all connections have ever taken before their logins.
-    pub(super) login_bytes: u64,
+    /// The memory of the process and of the ordinary sockets.
+    pub(super) taken_bytes: u64,
     /// The memory that the process leaves, which can be less than the limit.
     pub(super) room_bytes: u64,
     pub(super) limit_bytes: u64,
@@ -40,7 +40,7 @@ pub(super) struct Measured {
     pub(super) ended: Instant,
     pub(super) cpu_time: Duration,
     pub(super) has_refused: bool,
-    /// The reading before the measurement, with the lowest figure of the machine since then.
+    /// The reading before the measurement, with the lowest figures since then.
     pub(super) base: Reading,
 }
 
@@ -64,17 +64,17 @@ impl Schedule {
     }
 
     pub(super) fn step(&mut self, reading: Reading, needs_output: bool, now: Instant) -> Step {
-        let Reading { machine_bytes, login_bytes, room_bytes, limit_bytes } = reading;
+        let Reading { machine_bytes, taken_bytes, room_bytes, limit_bytes } = reading;
         let estimate = self.estimate_bytes(reading).unwrap_or(u64::MAX);
         let grows = self.growth_bytes(reading) >= GROWTH_BYTES_MIN;
         let Some(last) = &mut self.0 else { return Step::Measure };
         last.base.machine_bytes = last.base.machine_bytes.min(machine_bytes);
-        let logins = login_bytes - last.base.login_bytes;
-        let logins_press =
-            logins >= GROWTH_BYTES_MIN && estimate.saturating_add(logins) > room_bytes / 2;
+        last.base.taken_bytes = last.base.taken_bytes.min(taken_bytes);
+        let process_presses =
+            taken_bytes >= last.base.taken_bytes + GROWTH_BYTES_MIN && estimate >= room_bytes / 2;
         let pause = if last.has_refused || grows && estimate > limit_bytes / 4 * 3 {
             Duration::ZERO
-        } else if logins_press || estimate > limit_bytes || grows && estimate > limit_bytes / 2 {
+        } else if process_presses || estimate > limit_bytes || grows && estimate > limit_bytes / 2 {
             last.cpu_time * 3
         } else if machine_bytes.is_some_and(|bytes| bytes < NEGLIGIBLE_BYTES) {
             last.bytes = 0;
@@ -102,12 +102,12 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// The steps after a measurement of empty sockets. Each has the machine's MiB, the MiB of logins, and a time in ms.
+    /// The steps after a measurement of empty sockets. Each has the machine's MiB, the MiB of the process, and a time in ms.
     fn steps<const N: usize>(first_mib: u64, readings: [(u64, u64, u64); N]) -> [Step; N] {
-        let reading = |machine, logins| Reading {
+        let reading = |machine, taken: u64| Reading {
             machine_bytes: Some(machine * MIB),
-            login_bytes: logins * MIB,
-            room_bytes: 100 * MIB,
+            taken_bytes: taken * MIB,
+            room_bytes: (100 - taken) * MIB,
             limit_bytes: 100 * MIB,
         };
         let (ended, cpu_time) = (Clock::system().now(), Duration::from_millis(20));
@@ -115,8 +115,8 @@ mod tests {
         let mut schedule =
             Schedule(Some(Measured { bytes: 0, ended, cpu_time, has_refused: false, base }));
         assert_eq!(schedule.pause(base), Duration::from_millis(50));
-        readings.map(|(machine, logins, ms)| {
-            schedule.step(reading(machine, logins), false, ended + Duration::from_millis(ms))
+        readings.map(|(machine, taken, ms)| {
+            schedule.step(reading(machine, taken), false, ended + Duration::from_millis(ms))
         })
     }
 
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_are_measured_although_their_sockets_are_empty() {
-        assert_eq!(steps(0, [(0, 10, 100), (0, 60, 200)]), [Step::Forget, Step::Measure]);
+    fn a_process_that_fills_the_memory_is_measured_although_its_sockets_are_empty() {
+        assert_eq!(steps(0, [(0, 60, 100), (0, 100, 200)]), [Step::Forget, Step::Measure]);
     }
 }

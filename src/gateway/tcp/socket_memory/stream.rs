@@ -29,6 +29,8 @@ const UNSENT_BYTES_MAX: u32 = 16 * 1024;
 /// The estimated memory of a connection that has not logged in, without its input, and with the most input that it can keep.
 const LOGIN_BYTES_MIN: u64 = 16 * 1024;
 const LOGIN_BYTES_MAX: u64 = 256 * 1024;
+/// The estimated output that TLS or WebSocket has prepared while the socket takes no more.
+const BLOCKED_BYTES: u64 = 16 * 1024;
 
 /// A connection whose memory counts for its client.
 #[derive(Debug)]
@@ -48,6 +50,7 @@ pub(super) struct Socket {
     stream: Mutex<Option<TcpStream>>,
     client: Mutex<(IpAddr, Option<SocketAccount>)>,
     is_leaving: AtomicBool,
+    is_blocked: AtomicBool,
     login_bytes: AtomicU64,
 }
 
@@ -65,14 +68,15 @@ impl Socket {
         lock(&self.client).1.as_ref().and_then(SocketAccount::get)
     }
 
-    /// The estimated memory in the process, until the client has logged in.
-    pub(super) fn login_bytes(&self) -> u64 {
-        let bytes = self.login_bytes.load(Ordering::Relaxed);
-        if bytes > 0 && self.account().is_some() {
+    /// The estimated memory in the process that no pool counts.
+    pub(super) fn process_bytes(&self) -> u64 {
+        if self.login_bytes.load(Ordering::Relaxed) > 0 && self.account().is_some() {
             self.login_bytes.store(0, Ordering::Relaxed);
-            return 0;
         }
-        bytes
+        let is_blocked = self.is_blocked.load(Ordering::Relaxed);
+        let kept_bytes = lock(&self.client).1.as_ref().map_or(0, |it| it.kept_bytes(is_blocked));
+        let blocked_bytes = if is_blocked { BLOCKED_BYTES } else { 0 };
+        self.login_bytes.load(Ordering::Relaxed) + kept_bytes + blocked_bytes
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -125,6 +129,7 @@ impl MeteredStream {
             stream: Mutex::new(Some(stream)),
             client: Mutex::new((address, None)),
             is_leaving: AtomicBool::new(false),
+            is_blocked: AtomicBool::new(false),
             login_bytes: AtomicU64::new(0),
         });
         lock(&memory.by_cookie).extend(cookie.map(|cookie| (cookie, Arc::clone(&socket))));
@@ -172,7 +177,6 @@ impl MeteredStream {
             let before = self.socket.login_bytes.load(Ordering::Relaxed);
             let after = (before.max(LOGIN_BYTES_MIN) + bytes as u64).min(LOGIN_BYTES_MAX);
             self.socket.login_bytes.store(after, Ordering::Relaxed);
-            self.memory.login_bytes.fetch_add(after - before, Ordering::Relaxed);
         }
     }
 
@@ -187,10 +191,12 @@ impl MeteredStream {
         if std::mem::replace(&mut self.mode, mode) != mode {
             self.limit_unsent();
         }
-        let written = ready!(match mode {
+        let polled = match mode {
             Mode::Pieces => self.poll_write_piece(context, slices),
             Mode::Free | Mode::Bounded => self.socket.poll(|stream| write(stream, context)),
-        })?;
+        };
+        self.socket.is_blocked.store(polled.is_pending(), Ordering::Relaxed);
+        let written = ready!(polled)?;
         self.unspent_bytes += written;
         if self.unspent_bytes >= PIECE_BYTES
             && self.memory.output.spend(std::mem::take(&mut self.unspent_bytes) as u64)
