@@ -71,7 +71,7 @@ pub(super) fn refused(
         let steps = own.saturating_sub(reserved_bytes) / STEP_BYTES;
         ranked.push(((tier, steps, holding.since, holding.cookie), *own, holding));
     }
-    // An ordinary login must not wait behind the large requests of its own address, or of a thousand others.
+    // An ordinary login must not wait behind the large requests from the same address or from a thousand others.
     ranked.sort_by_key(|(rank, _, holding)| (holding.bytes > ORDINARY_BYTES, *rank));
     let mut login_bytes = 0;
     for ((tier, ..), _, holding) in ranked.iter_mut().filter(|it| !it.2.is_known) {

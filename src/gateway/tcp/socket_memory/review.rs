@@ -20,8 +20,8 @@ use quorate_runtime::telemetry::{event, metrics};
 
 /// The kernel's records of one socket, which the resident memory does not include.
 const RECORD_BYTES: u64 = 4 * 1024;
-/// The sockets may take this much from the margin of the node's memory, so that some hundred uploads can always wait.
-const LIMIT_BYTES_LOW: u64 = 48 * 1024 * 1024;
+/// The sockets may take this much from the margin of the node's memory, so that 500 uploads can wait beside a full state.
+const LIMIT_BYTES_LOW: u64 = 80 * 1024 * 1024;
 /// The part of the margin that they leave free, and the limit if even that part is gone.
 const MARGIN_BYTES_MIN: u64 = 24 * 1024 * 1024;
 const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
@@ -119,14 +119,15 @@ impl Review {
             machine_bytes: platform::machine_socket_bytes(),
             taken_bytes,
             room_bytes: pressure::usable_bytes(self.total_bytes).saturating_sub(taken_bytes),
-            limit_bytes: self.limit_beside(taken_bytes),
+            limit_bytes: self.limit_beside(taken_bytes, LIMIT_BYTES_LOW),
         }
     }
 
-    fn limit_beside(&self, taken_bytes: u64) -> u64 {
+    /// Up to `low_bytes` may come from the margin.
+    fn limit_beside(&self, taken_bytes: u64, low_bytes: u64) -> u64 {
         let most = self.total_bytes.saturating_sub(taken_bytes + MARGIN_BYTES_MIN);
         let room = pressure::usable_bytes(self.total_bytes).saturating_sub(taken_bytes);
-        room.max(most.clamp(LIMIT_BYTES_MIN, LIMIT_BYTES_LOW))
+        room.max(most.clamp(LIMIT_BYTES_MIN, low_bytes))
     }
 
     /// The memory of the process and of the ordinary sockets.
@@ -171,7 +172,11 @@ impl Review {
         // The holdings include memory of the process, which must not count twice.
         let process_bytes = large.iter().map(|it| it.process_bytes).sum::<u64>()
             + measurement.leaving_process_bytes;
-        let room = self.limit_beside((taken_bytes + closed_bytes).saturating_sub(process_bytes));
+        // The memory of known clients in the process grows only at the node's pace, so it needs less of a margin.
+        let known = large.iter().zip(&holdings).filter(|(_, holding)| holding.is_known);
+        let low_bytes = LIMIT_BYTES_LOW + known.map(|(it, _)| it.process_bytes).sum::<u64>();
+        let room = self
+            .limit_beside((taken_bytes + closed_bytes).saturating_sub(process_bytes), low_bytes);
         let refused = giving_way::refused(holdings, room, &self.buffers.used_by_all());
         if !refused.is_empty() {
             let is_urgent =
