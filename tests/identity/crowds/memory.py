@@ -32,6 +32,9 @@ def fill(cluster: Cluster) -> None:
 
 def leave_behind(cluster: Cluster, leader: int, follower: int) -> None:
     """Pauses a follower, and makes the leader purge entries that the follower lacks."""
+    # The leader keeps its log for a follower that has not caught up since its last snapshot.
+    cluster.put(UPLOADS[0], large_value("caught up"), follower)
+    time.sleep(2)
     cluster.processes[follower].send_signal(signal.SIGSTOP)
     # The leader keeps entries for a follower until it counts as lost.
     time.sleep(3)
@@ -68,7 +71,9 @@ def passes(cluster: Cluster, name: str, at_follower: bool, quic_program: str) ->
     for client in crowd.clients:
         client.close()
     with noting(faults, "installing the snapshot"):
-        cluster.until(lambda: cluster.is_ready(late) and cluster.metric("snapshots_installed_total", late) > installed)
+        cluster.until(lambda: cluster.metric("snapshots_installed_total", late) > installed)
+    with noting(faults, "catching up"):
+        cluster.until(lambda: cluster.is_ready(late))
 
     peaks = [cluster.take_peak_mib(node) for node in (leader, follower, late)]
     if max(*peaks, with_sockets.result()) > MEMORY_MIB:

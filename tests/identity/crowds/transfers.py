@@ -82,34 +82,40 @@ async def receive(protocol: type[Client], crowd: Crowd) -> None:
     await complete(expect(client, value) for client in crowd.clients)
 
 
-async def upload(protocol: type[Client], crowd: Crowd) -> None:
+async def publish(client: Client, path: str, value: bytes) -> None:
+    await client.publish(path, value)
+
+
+async def persist(client: Client, path: str, value: bytes) -> None:
+    """Reconnects as a device does, for loads whose sockets need more memory than the node has."""
+    while True:
+        try:
+            if client.link.socket.fileno() < 0:
+                client.link = Link(client.link.bytes_per_s)
+                await client.log_in()
+            return await client.publish(path, value)
+        except (ConnectionError, Refused):
+            client.close()
+            client.retries += 1
+            await asyncio.sleep(random.uniform(1, 10))
+
+
+async def upload(
+    protocol: type[Client], crowd: Crowd, send: Callable[[Client, str, bytes], Awaitable[None]] = publish
+) -> None:
     await crowd.log_in(protocol, UPLOADERS)
     sent = [
         (client, UPLOADS[number % len(UPLOADS)], large_value(f"{protocol.__name__} {number}"))
         for number, client in enumerate(crowd.clients)
     ]
     crowd.on_start()
-    await complete(client.publish(path, value) for client, path, value in sent)
+    await complete(send(client, path, value) for client, path, value in sent)
     for topic in UPLOADS:
         _, stored = crowd.cluster.request("backend", "GET", f"/v1/topics/{topic}", node=crowd.node)
         assert stored in (value for _, path, value in sent if path == topic), f"{topic} has none of the uploads"
 
 
 async def burst(protocol: type[Client], crowd: Crowd) -> None:
-    """The node has to disconnect a part of the clients, which reconnect as devices do."""
-
-    async def persist(client: Client, path: str, value: bytes) -> None:
-        while True:
-            try:
-                if client.link.socket.fileno() < 0:
-                    client.link = Link(math.inf)
-                    await client.log_in()
-                return await client.publish(path, value)
-            except (ConnectionError, Refused):
-                client.close()
-                client.retries += 1
-                await asyncio.sleep(random.uniform(1, 10))
-
     await crowd.log_in(protocol, TCP_BURST_UPLOADERS, math.inf)
     value = large_value(f"{protocol.__name__} burst")
     crowd.on_start()
@@ -197,7 +203,7 @@ async def together(crowd: Crowd) -> None:
 
     with over_quic(crowd, "receive", RECEIVERS - 100, math.inf, ["firmware"]) as value:
         try:
-            await asyncio.gather(upload(Mqtt, uploaders), initial(Http, browsers), fall_silent(value))
+            await asyncio.gather(upload(Mqtt, uploaders, persist), initial(Http, browsers), fall_silent(value))
         finally:
             crowd.clients = uploaders.clients + browsers.clients
 
