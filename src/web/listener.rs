@@ -403,6 +403,8 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
 ) {
     let mut stop = gateway.supervisor.stop_signal();
     let mut connection = pin!(connection);
+    let permit = client.permit();
+    let mut reset = pin!(permit.socket().reset());
     let deadline = loop {
         tokio::select! {
             ended = connection.as_mut() => {
@@ -420,13 +422,17 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
                 return;
             }
             () = client.stalled() => return,
+            () = reset.as_mut() => return,
             () = client.retired() => shut_down(connection.as_mut()),
             () = client.gives_way() => break gateway.clock.now() + GIVING_WAY_TIME,
             () = stop.stopped() => break gateway.shutdown.stops_by(),
         }
     };
     shut_down(connection.as_mut());
-    let _ended = tokio::time::timeout_at(deadline, connection).await;
+    tokio::select! {
+        _ended = tokio::time::timeout_at(deadline, connection) => {}
+        () = reset => {}
+    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tokio::sync::SetOnce;
+
 use super::BufferAccount;
 
 /// Empty until the client has logged in; clones share it.
@@ -14,6 +16,7 @@ struct Shared {
     account: Mutex<Option<BufferAccount>>,
     kept_bytes: AtomicU64,
     backlog_bytes: AtomicU64,
+    reset: SetOnce<()>,
 }
 
 impl SocketAccount {
@@ -25,6 +28,16 @@ impl SocketAccount {
     #[must_use]
     pub fn get(&self) -> Option<BufferAccount> {
         self.0.account.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Records that the node has reset the socket.
+    pub fn mark_reset(&self) {
+        let _was_reset = self.0.reset.set(());
+    }
+
+    /// Completes after a reset, which a task would otherwise notice only when it reads or writes.
+    pub async fn reset(&self) {
+        self.0.reset.wait().await;
     }
 
     /// Records memory that a library keeps for the connection beyond its estimate, and frees only when it ends.

@@ -8,7 +8,7 @@ use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::request::Parts;
 use bytes::Bytes;
 use tokio::sync::mpsc::error::{SendError, TrySendError};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::Upload;
 use super::download::Download;
@@ -150,6 +150,26 @@ impl Requester {
     pub(crate) fn upload(&self) -> Upload {
         let admitted = self.caller.admitted.get();
         admitted.map(|it| Upload::of(&it.buffers, self.socket.as_ref())).unwrap_or_default()
+    }
+
+    /// Waits until the principal may send another body. Returns its memory, and its place among the principal's bodies.
+    ///
+    /// # Errors
+    /// [`Problem`]: too many bodies wait, or the node has no memory for the waiting bytes.
+    pub(crate) async fn upload_in_turn(
+        &self,
+        is_large: bool,
+    ) -> Result<(Upload, Option<OwnedSemaphorePermit>), Problem> {
+        let account = self.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
+        let upload = self.upload();
+        let turn = async {
+            match is_large {
+                true => in_turn(Limit::HttpUploads, account.large_body()).await,
+                false => in_turn(Limit::HttpSmallUploads, account.small_body()).await,
+            }
+        };
+        let place = upload.unless_overdue(turn).await?;
+        Ok((upload, place))
     }
 
     /// Waits until a session is open for [`submit`](Self::submit): the same as before, unless it has ended. If the rules

@@ -41,10 +41,10 @@ impl Upload {
         }
     }
 
-    /// Waits for the next part.
+    /// Waits for the upload's turn, or for its next part.
     ///
     /// # Errors
-    /// [`Problem`]: the client is too slow, and others wait for the memory.
+    /// [`Problem`]: the client is too slow, or has to give its memory to others.
     pub(crate) async fn unless_overdue<T>(
         &self,
         part: impl Future<Output = Result<T, Problem>>,

@@ -12,10 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::target::Parameters;
 use super::{json, json_text, paced, whole};
 use crate::client_stream::ClientConnection;
-use crate::pool::{Requester, in_turn};
+use crate::pool::Requester;
 use crate::problem::Problem;
 use quorate_domain::id::Index;
-use quorate_domain::limits::Limit;
 use quorate_domain::work_queue::{BATCH_JOBS_MAX, JobResult, Queue, Settlement};
 use quorate_gateway::queues::{await_jobs, leased_jobs, queue_for};
 use quorate_protocol::ErrorCode;
@@ -162,18 +161,9 @@ async fn read(
         with_queue(requester, name, |_| ()).await?;
     }
     let in_memory = connection.take_body(&body)?;
-    let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
-    let _place = match in_memory {
-        Some(_) => in_turn(Limit::HttpUploads, account.large_body()).await?,
-        None => in_turn(Limit::HttpSmallUploads, account.small_body()).await?,
-    };
-    let body = whole(
-        requester.upload(),
-        requester.context().gateway.limits.body_timeout,
-        body,
-        BODY_BYTES_MAX,
-    )
-    .await?;
+    let (upload, _place) = requester.upload_in_turn(in_memory.is_some()).await?;
+    let body = whole(upload, requester.context().gateway.limits.body_timeout, body, BODY_BYTES_MAX)
+        .await?;
     let too_large = || {
         Problem::new(
             ErrorCode::ValueTooLarge,

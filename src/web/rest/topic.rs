@@ -108,12 +108,9 @@ pub(super) async fn write(
     let claim = Claim::of(named, &headers);
     let in_memory = connection.take_body(&body)?;
     let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
-    let place = match in_memory {
-        Some(_) => in_turn(limits::Limit::HttpUploads, account.large_body()).await?,
-        None => in_turn(limits::Limit::HttpSmallUploads, account.small_body()).await?,
-    };
+    let (upload, place) = requester.upload_in_turn(in_memory.is_some()).await?;
     let gateway = &requester.context().gateway;
-    let reading = whole(requester.upload(), gateway.limits.body_timeout, body, VALUE_BYTES_MAX);
+    let reading = whole(upload, gateway.limits.body_timeout, body, VALUE_BYTES_MAX);
     let body = requester.turns().run(pin!(reading)).await?.ok_or_else(|| {
         let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
         Problem::new(ErrorCode::ValueTooLarge, text)

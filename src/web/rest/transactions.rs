@@ -39,13 +39,10 @@ pub(super) async fn apply(
     }
     let in_memory = connection.take_body(&body)?;
     let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
-    let place = match in_memory {
-        Some(_) => in_turn(Limit::HttpUploads, account.large_body()).await?,
-        None => in_turn(Limit::HttpSmallUploads, account.small_body()).await?,
-    };
+    let (upload, place) = requester.upload_in_turn(in_memory.is_some()).await?;
     let gateway = &requester.context().gateway;
     let bytes_max = TransactionDocument::BYTES_MAX;
-    let reading = whole(requester.upload(), gateway.limits.body_timeout, body, bytes_max);
+    let reading = whole(upload, gateway.limits.body_timeout, body, bytes_max);
     let body = requester.turns().run(pin!(reading)).await?.ok_or_else(|| {
         let text = format!("the JSON of a transaction can have at most {bytes_max} bytes");
         Problem::new(ErrorCode::ValueTooLarge, text)

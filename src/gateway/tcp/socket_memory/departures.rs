@@ -17,6 +17,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Departures {
     leaving: Vec<(Instant, Weak<Socket>)>,
+    /// The number of the first entries of `leaving` that were reset before their time.
+    reset_count: usize,
     logged_at: Option<Instant>,
     unlogged: usize,
     /// The largest holder at the latest disconnection.
@@ -48,12 +50,22 @@ impl Departures {
     }
 
     pub(super) fn reset_all(&mut self) {
-        self.reset(|_| true);
+        let first = std::mem::replace(&mut self.reset_count, self.leaving.len());
+        self.sockets().skip(first).flatten().for_each(|socket| socket.reset());
+    }
+
+    /// The memory in the process that is about to be freed. A connection that outlasts its farewell no longer counts, because
+    /// the node would otherwise give its memory to others.
+    pub(super) fn process_bytes(&self) -> u64 {
+        self.sockets().flatten().map(|socket| socket.process_bytes()).sum()
     }
 
     /// Returns the time until further sockets are due, if there are any.
     pub(super) fn tidy(&mut self, now: Instant) -> Option<Duration> {
-        self.reset(|since| now >= since + FAREWELL_TIME);
+        let due = self.leaving.partition_point(|(since, _)| now >= *since + FAREWELL_TIME);
+        self.sockets().take(due).skip(self.reset_count).flatten().for_each(|socket| socket.reset());
+        self.leaving.drain(..due);
+        self.reset_count = self.reset_count.saturating_sub(due);
         if self.logged_at.is_none_or(|at| now >= at + LOG_INTERVAL)
             && let Some((largest, largest_bytes)) = self.largest.take()
         {
@@ -69,8 +81,7 @@ impl Departures {
         self.leaving.first().map(|(since, _)| *since + FAREWELL_TIME - now)
     }
 
-    fn reset(&mut self, is_due: impl Fn(Instant) -> bool) {
-        let due = self.leaving.extract_if(.., |(since, _)| is_due(*since));
-        due.filter_map(|(_, socket)| socket.upgrade()).for_each(|socket| socket.reset());
+    fn sockets(&self) -> impl Iterator<Item = Option<Arc<Socket>>> {
+        self.leaving.iter().map(|(_, socket)| socket.upgrade())
     }
 }

@@ -1,6 +1,7 @@
 //! Decides which sockets give way when the kernel keeps more for them than the node has room for. Pure.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use quorate_domain::limits::{ClientClass, Demand, FairShare};
@@ -17,10 +18,10 @@ const RESERVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The order in which holders are served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tier {
-    /// As many logins as fit into a quarter of the pool, because any of them may be an administrator.
-    FirstLogins,
+    /// The newest logins that fit into a quarter of the pool. Any of them may be an administrator, who needs only a moment.
+    NewLogins,
     Ordinary,
-    /// Moderate backends and administrators, and another quarter of logins.
+    /// Moderate backends and administrators, and another quarter for the logins that have waited longest, the small ones first.
     Preferred,
     Large,
     FurtherLogins,
@@ -53,6 +54,10 @@ pub(super) fn refused(
     let reserve = (limit_bytes / 8).max(RESERVE_BYTES_MIN).min(limit_bytes / 3);
     let open = limit_bytes.saturating_sub(reserve);
     let pool = FairShare::new(open, reserve).with_unit(MESSAGE_BYTES);
+    let mut logins: Vec<_> = holdings.iter().filter(|it| !it.is_known).collect();
+    let newest = take_logins(&mut logins, open / 4, |it| (false, Reverse((it.since, it.cookie))));
+    let oldest =
+        take_logins(&mut logins, open / 4, |it| (it.bytes > ORDINARY_BYTES, (it.since, it.cookie)));
     // One principal can be a whole fleet, whose ordinary clients must outlast its large transfers.
     holdings.sort_by_key(|it| (it.bytes > ORDINARY_BYTES, it.since, it.cookie));
     let mut by_holder: HashMap<&Holder, u64> = HashMap::new();
@@ -62,6 +67,8 @@ pub(super) fn refused(
         *own += holding.bytes;
         let Holder { class, principal } = &holding.holder;
         let tier = match *own {
+            _ if newest.contains(&holding.cookie) => Tier::NewLogins,
+            _ if oldest.contains(&holding.cookie) => Tier::Preferred,
             _ if !holding.is_known => Tier::FurtherLogins,
             ..=ORDINARY_BYTES => Tier::Ordinary,
             own if *class != ClientClass::EndUser && own <= open / 4 => Tier::Preferred,
@@ -70,17 +77,6 @@ pub(super) fn refused(
         let reserved_bytes = reserved.get(principal).map_or(0, |it| MESSAGE_BYTES.min(*it));
         let steps = own.saturating_sub(reserved_bytes) / STEP_BYTES;
         ranked.push(((tier, steps, holding.since, holding.cookie), *own, holding));
-    }
-    // An ordinary login must not wait behind the large requests from the same address or from a thousand others.
-    ranked.sort_by_key(|(rank, _, holding)| (holding.bytes > ORDINARY_BYTES, *rank));
-    let mut login_bytes = 0;
-    for ((tier, ..), _, holding) in ranked.iter_mut().filter(|it| !it.2.is_known) {
-        login_bytes += holding.bytes;
-        if login_bytes <= open / 4 {
-            *tier = Tier::FirstLogins;
-        } else if login_bytes <= open / 2 {
-            *tier = Tier::Preferred;
-        }
     }
     ranked.sort_by_key(|(rank, ..)| *rank);
     let (mut total, mut refused) = (0, Vec::new());
@@ -92,6 +88,34 @@ pub(super) fn refused(
         }
     }
     refused
+}
+
+/// Removes the logins that fit into `bytes_max`, and returns their cookies. Addresses take turns.
+///
+/// `order` says whether a login comes after all others, and gives its place among the logins of its address.
+fn take_logins<K: Ord>(
+    logins: &mut Vec<&Holding>,
+    bytes_max: u64,
+    order: impl Fn(&Holding) -> (bool, K),
+) -> HashSet<u64> {
+    logins.sort_by_key(|it| order(it));
+    let mut by_address: HashMap<&Holder, u64> = HashMap::new();
+    let mut turns: Vec<_> = (logins.iter())
+        .map(|login| {
+            let own = by_address.entry(&login.holder).or_default();
+            *own += login.bytes;
+            (*own / STEP_BYTES, *login)
+        })
+        .collect();
+    turns.sort_by_key(|(turn, login)| (order(login).0, *turn));
+    let mut total = 0;
+    let fitting = turns.iter().take_while(|(_, login)| {
+        total += login.bytes;
+        total <= bytes_max
+    });
+    let taken: HashSet<_> = fitting.map(|(_, login)| login.cookie).collect();
+    logins.retain(|it| !taken.contains(&it.cookie));
+    taken
 }
 
 #[cfg(test)]
@@ -165,6 +189,28 @@ mod tests {
         assert_eq!(kept(&groups, "")[1..], [100, 100]);
         let logins = ("address", EndUser, 100, 1, 20_000);
         assert_eq!(kept(&[("stalled", EndUser, 4_000, 4_000, 20_000), logins], "")[1], 100);
+    }
+
+    #[test]
+    fn stalled_logins_of_any_size_displace_no_new_request() {
+        let users = ("user", EndUser, 3_000, 3_000, WAITING);
+        for (addresses, bytes) in [(1, WAITING), (1, 20_000), (16, WAITING), (1_000, 20_000)] {
+            let stalled = ("address", EndUser, 3_000, addresses, bytes);
+            let new = ("address", EndUser, 1, 1, WAITING);
+            assert_eq!(kept(&[users, stalled, new], "")[2], 1, "{addresses} addresses, {bytes}");
+        }
+    }
+
+    #[test]
+    fn a_flood_of_new_requests_displaces_no_waiting_login_and_no_other_address() {
+        let groups = [
+            ("user", EndUser, 3_000, 3_000, WAITING),
+            ("address", EndUser, 500, 1, WAITING),
+            ("address", EndUser, 300, 1, 20_000),
+            ("address elsewhere", EndUser, 10, 10, WAITING),
+            ("address", EndUser, 3_000, 1, WAITING),
+        ];
+        assert_eq!(kept(&groups, "")[2..4], [300, 10]);
     }
 
     #[test]

@@ -16,7 +16,6 @@ pub(super) struct Measurement {
     /// The sockets that can give way.
     pub(super) large: Vec<Large>,
     pub(super) covered_bytes: u64,
-    pub(super) leaving_process_bytes: u64,
     /// The memory of closed sockets, which the node cannot free.
     pub(super) closed_bytes: u64,
     /// The memory of all sockets that are not covered, and the part of it that is output.
@@ -56,9 +55,7 @@ impl Measurement {
             }
             let usage =
                 if is_covered { SocketUsage { cookie, ..SocketUsage::default() } } else { usage };
-            if socket.is_leaving() {
-                measurement.leaving_process_bytes += process_bytes;
-            } else if usage.bytes() + process_bytes > 0 {
+            if !socket.is_leaving() && usage.bytes() + process_bytes > 0 {
                 measurement.large.push(Large { socket: Arc::clone(socket), usage, process_bytes });
             }
         }

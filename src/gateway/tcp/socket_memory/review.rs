@@ -170,8 +170,8 @@ impl Review {
         let coming_bytes = 2 * arrived.map_or(0, |(after, before)| after.saturating_sub(before));
         let taken_bytes = self.taken_bytes() + coming_bytes;
         // The holdings include memory of the process, which must not count twice.
-        let process_bytes = large.iter().map(|it| it.process_bytes).sum::<u64>()
-            + measurement.leaving_process_bytes;
+        let process_bytes =
+            large.iter().map(|it| it.process_bytes).sum::<u64>() + self.departures.process_bytes();
         // The memory of known clients in the process grows only at the node's pace, so it needs less of a margin.
         let known = large.iter().zip(&holdings).filter(|(_, holding)| holding.is_known);
         let low_bytes = LIMIT_BYTES_LOW + known.map(|(it, _)| it.process_bytes).sum::<u64>();

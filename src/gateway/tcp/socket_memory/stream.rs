@@ -98,6 +98,7 @@ impl Socket {
     /// Frees both buffers at once. Further reads and writes fail.
     pub(super) fn reset(&self) {
         let _is_closed = self.with(|stream| platform::reset_socket(stream));
+        lock(&self.client).1.iter().for_each(SocketAccount::mark_reset);
     }
 
     pub(super) fn set_input_bytes_max(&self, bytes: u64) {
