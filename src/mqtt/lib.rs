@@ -95,12 +95,20 @@ impl MqttListener {
         let mqtt = &context.limits.mqtt;
         let tls = tls.map(|tls| tls.for_devices(context));
         let tls = tls.map(|tls| tls.acceptor(mqtt.tls_version_min, mqtt.tls_record_bytes));
+        let is_encrypted = tls.is_some();
         let (shared, front) = (Arc::clone(context), Arc::clone(front));
         let serve = move |stream, client| {
             serve_tcp(Arc::clone(&shared), Arc::clone(&front), tls.clone(), stream, client)
         };
         let endpoint = gateway.endpoint().clone();
-        let accepting = tcp::accept(Arc::clone(context), endpoint, listener, "MQTT client", serve);
+        let accepting = tcp::accept(
+            Arc::clone(context),
+            endpoint,
+            listener,
+            is_encrypted,
+            "MQTT client",
+            serve,
+        );
         gateway.add_listener(context.supervisor.spawn("MQTT listener", accepting));
     }
 }

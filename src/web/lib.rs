@@ -45,7 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::{DefaultBodyLimit, Extension, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
@@ -54,6 +54,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::client_stream::ClientConnection;
 use crate::credentials::log_in_cookie::LogInCookie;
 use crate::credentials::ticket_calls;
 use crate::credentials::tickets::Tickets;
@@ -247,13 +248,20 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
 }
 
 /// Counts requests that have failed, and delays the answers that are marked so.
-async fn end_failure(State(context): State<Arc<WebContext>>, response: Response) -> Response {
+async fn end_failure(
+    State(context): State<Arc<WebContext>>,
+    connection: Option<Extension<Arc<ClientConnection>>>,
+    response: Response,
+) -> Response {
     let status = response.status();
     if status.is_client_error() || status.is_server_error() {
         metrics::web_request_failed(status.as_u16());
     }
     if response.extensions().get::<Delayed>().is_some() {
+        let socket = connection.and_then(|it| it.own_socket());
+        socket.iter().for_each(|it| it.set_refused(true));
         context.gateway.shutdown.pause(REFUSAL_DELAY).await;
+        socket.iter().for_each(|it| it.set_refused(false));
     }
     response
 }

@@ -152,6 +152,7 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
     // The port carries MQTT too, over WebSocket.
     let tls = tls.map(|tls| tls.acceptor(gateway.limits.mqtt.tls_version_min, None));
     let request_lines = Arc::new(Semaphore::new(request_memory::ALL_LINES_BYTES));
+    let is_encrypted = tls.is_some();
     let server = Arc::new(Server { context, router, tls, request_lines });
     let serve = |stream, TcpClient { remote, permit, placement }| {
         let connection = Arc::new(ClientConnection::new(permit).placed(placement));
@@ -161,7 +162,7 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
             Client { remote, connection, is_refusing: Arc::default() },
         )
     };
-    tcp::accept(gateway, endpoint, listener, "web client", serve).await;
+    tcp::accept(gateway, endpoint, listener, is_encrypted, "web client", serve).await;
 }
 
 /// One connection, until it ends or becomes a WebSocket.

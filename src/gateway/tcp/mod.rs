@@ -1,6 +1,7 @@
 //! What the fronts on TCP share: a port, its TLS, and the limits of connections, which count as on the port for clients.
 
 mod forwarded;
+mod pace;
 mod proxy_protocol;
 mod refused_handshakes;
 mod slow_login;
@@ -25,6 +26,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub use self::forwarded::fuzz_forwarded_header;
+use self::pace::Pace;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub use self::proxy_protocol::fuzz_proxy_header;
@@ -35,6 +37,8 @@ pub use self::socket_memory::MeteredStream;
 pub(crate) use self::socket_memory::SocketMemory;
 pub use self::tls::PortTls;
 use crate::context::GatewayContext;
+use quorate_domain::limits::Limit;
+use quorate_runtime::platform;
 use quorate_runtime::supervisor::Placement;
 use quorate_runtime::telemetry::metrics;
 use quorate_transport::tls::Identity;
@@ -125,6 +129,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     context: Arc<GatewayContext>,
     endpoint: Endpoint,
     listener: TcpListener,
+    is_encrypted: bool,
     name: &'static str,
     serve: impl Fn(MeteredStream, TcpClient) -> F,
 ) {
@@ -134,15 +139,24 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     let mut stop = context.supervisor.stop_signal();
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
     let (mut queued, mut proxied) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut pace = Pace::new(&context, is_encrypted);
     let start = |stream: MeteredStream, remote: SocketAddr, permit: ConnectionPermit| {
         stream.belongs_to(remote.ip(), Some(permit.socket().clone()));
         let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
         context.supervisor.spawn_placed(name, 0, serve);
     };
     loop {
+        let (may_accept, may_dequeue) = (pace.may_accept(), pace.may_dequeue());
         let (accepted, is_named) = tokio::select! {
             () = stop.stopped() => return,
-            accepted = listener.accept() => {
+            () = pace.renew() => continue,
+            accepted = listener.accept(), if may_accept => {
+                if let Ok((stream, remote)) = &accepted
+                    && !pace.admits(remote.ip(), || platform::unread_bytes(stream))
+                {
+                    metrics::limit_exceeded(Limit::SocketBytes);
+                    continue;
+                }
                 let meter = |(stream, remote): (_, SocketAddr)| {
                     (MeteredStream::new(&context.sockets, stream, remote.ip()), remote)
                 };
@@ -152,7 +166,8 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                 Some(named) => (Ok(named), true),
                 None => continue,
             },
-            Some(admitted) = queued.next() => {
+            Some(admitted) = queued.next(), if may_dequeue => {
+                pace.count_dequeued();
                 match admitted {
                     Some((stream, remote, permit)) => start(stream, remote, permit),
                     None => metrics::connection_refused(EDGE),

@@ -1,6 +1,6 @@
 //! Names the client that is charged for the buffers of a TCP connection.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::SetOnce;
@@ -16,6 +16,7 @@ struct Shared {
     account: Mutex<Option<BufferAccount>>,
     kept_bytes: AtomicU64,
     backlog_bytes: AtomicU64,
+    is_refused: AtomicBool,
     reset: SetOnce<()>,
 }
 
@@ -28,6 +29,16 @@ impl SocketAccount {
     #[must_use]
     pub fn get(&self) -> Option<BufferAccount> {
         self.0.account.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Records whether the node has refused the client, and only delays its answer or the end of the connection.
+    pub fn set_refused(&self, is_refused: bool) {
+        self.0.is_refused.store(is_refused, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        self.0.is_refused.load(Ordering::Relaxed)
     }
 
     /// Records that the node has reset the socket.

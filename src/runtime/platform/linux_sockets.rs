@@ -21,9 +21,13 @@ const NLMSG_DONE: u16 = 3;
 const INET_DIAG_SKMEMINFO: u16 = 7;
 /// All states except `SYN_RECV`, `TIME_WAIT`, `LISTEN` and `NEW_SYN_RECV`, which have no buffers.
 const STATES: u32 = !(1 << 3 | 1 << 6 | 1 << 10 | 1 << 12);
-/// The positions of the local address, the cookie and the attributes in an `inet_diag_msg`.
+/// `ESTABLISHED` and `CLOSE_WAIT`, the states of a socket that the node has not closed.
+const OPEN_STATES: [u8; 2] = [1, 8];
+/// The positions of the state, the local address, the cookie, the inode and the attributes in an `inet_diag_msg`.
+const STATE_AT: usize = 1;
 const ADDRESS_AT: usize = 8;
 const COOKIE_AT: usize = 44;
+const INODE_AT: usize = 68;
 const ATTRIBUTES_AT: usize = 72;
 /// The kernel sends no larger datagram.
 const DATAGRAM_BYTES: usize = 32 * 1024;
@@ -31,6 +35,11 @@ const DATAGRAM_BYTES: usize = 32 * 1024;
 /// The number by which [`socket_usage`] names a socket. The kernel never reuses it.
 pub fn socket_cookie(socket: impl AsFd) -> Option<u64> {
     sockopt::socket_cookie(socket).ok()
+}
+
+/// The input that waits to be read.
+pub fn unread_bytes(socket: impl AsFd) -> u64 {
+    rustix::io::ioctl_fionread(socket).unwrap_or(0)
 }
 
 /// Resets a connection and frees its buffers, but keeps the file open.
@@ -59,7 +68,13 @@ pub fn machine_socket_bytes() -> Option<u64> {
     pages.checked_mul(rustix::param::page_size() as u64)
 }
 
-/// Lists the connections of a listener, including the closed ones whose output the kernel still keeps.
+/// The most connections that can wait to be accepted by one listener.
+#[must_use]
+pub fn backlog_max() -> Option<usize> {
+    std::fs::read_to_string("/proc/sys/net/core/somaxconn").ok()?.trim().parse().ok()
+}
+
+/// Lists the connections of a listener, including its backlog and the closed ones whose output the kernel still keeps.
 ///
 /// # Errors
 /// If the kernel lacks the interface, or a sandbox forbids it.
@@ -144,6 +159,8 @@ fn usage_in(message: &[u8], listener: IpAddr) -> Option<SocketUsage> {
         input_bytes: word(memory, 0)?,
         input_bytes_max: word(memory, 4)?,
         output_bytes: word(memory, 20)?,
+        is_in_backlog: word(message, INODE_AT)? == 0
+            && OPEN_STATES.contains(message.get(STATE_AT)?),
     })
 }
 
@@ -165,19 +182,22 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let mut client = TcpStream::connect(address).unwrap();
-        let (mut served, _) = listener.accept().unwrap();
         client.write_all(&[0; 20_000]).unwrap();
+        while !listed(address).iter().any(|it| it.is_in_backlog) {}
+        let (mut served, _) = listener.accept().unwrap();
         served.peek(&mut [0]).unwrap();
         let [usage] = listed(address)[..] else { panic!("not one socket") };
         assert_eq!((Some(usage.cookie), usage.output_bytes), (socket_cookie(&served), 0));
         assert!((20_000..usage.input_bytes_max).contains(&usage.input_bytes), "{usage:?}");
         assert!(listed(SocketAddr::new([127, 0, 0, 2].into(), address.port())).is_empty());
-        assert!(machine_socket_bytes().is_some());
+        assert_eq!((usage.is_in_backlog, unread_bytes(&served)), (false, 20_000));
+        assert!(machine_socket_bytes().is_some() && backlog_max().is_some());
 
         io::Read::read_exact(&mut served, &mut [0; 20_000]).unwrap();
         served.set_nonblocking(true).unwrap();
         while served.write(&[0; 65_536]).is_ok() {}
         drop(served);
-        assert!(listed(address)[0].output_bytes > 20_000);
+        let closed = listed(address)[0];
+        assert!(closed.output_bytes > 20_000 && !closed.is_in_backlog, "{closed:?}");
     }
 }

@@ -25,6 +25,8 @@ pub struct SocketUsage {
     /// The present size of the receive buffer.
     pub input_bytes_max: u64,
     pub output_bytes: u64,
+    /// The connection waits to be accepted.
+    pub is_in_backlog: bool,
 }
 
 #[cfg(feature = "server")]

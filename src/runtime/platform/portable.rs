@@ -62,6 +62,15 @@ pub fn socket_cookie(_socket: impl AsFd) -> Option<u64> {
     None
 }
 
+pub fn unread_bytes(_socket: impl AsFd) -> u64 {
+    0
+}
+
+#[must_use]
+pub fn backlog_max() -> Option<usize> {
+    None
+}
+
 #[must_use]
 pub fn machine_socket_bytes() -> Option<u64> {
     None

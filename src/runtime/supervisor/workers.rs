@@ -118,6 +118,18 @@ impl Supervisor {
         start()
     }
 
+    /// Completes when each worker has run the tasks that are ready now.
+    pub fn round_of_workers(&self) -> impl Future<Output = ()> + Send + use<> {
+        let last =
+            |number| self.on_worker(number, || self.spawn("round", tokio::task::yield_now()));
+        let tasks: Vec<_> = (0..self.worker_count()).map(last).collect();
+        async move {
+            for mut task in tasks {
+                task.finished().await;
+            }
+        }
+    }
+
     /// Chooses the worker of a new connection: `receiver`, unless it is too far ahead of the one that has the fewest.
     fn place(&self, receiver: usize) -> Placement {
         let load = |worker: &&Arc<Worker>| worker.connections.load(Ordering::Relaxed);

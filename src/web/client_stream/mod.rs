@@ -208,6 +208,7 @@ impl ClientConnection {
     pub(super) fn refuse(&self) {
         *self.refused_at() = Some(Clock::system().now());
         self.permit.refused();
+        self.permit.socket().set_refused(true);
     }
 
     /// The client broke a limit or a rule.

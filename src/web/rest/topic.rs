@@ -143,10 +143,7 @@ pub(super) async fn write(
         None if !requester.may_fetch(&path) => None,
         // It had this value already, and keeps its version. A newer version is that of a value which the client has not
         // read, and would allow it to replace that.
-        None => {
-            let row = requester.fetch(&one(&path)).await.ok().and_then(|mut page| page.rows.pop());
-            row.and_then(|row| row.version).filter(|version| *version <= index)
-        }
+        None => version_at(&requester, &path).await.flatten().filter(|version| *version <= index),
     };
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     let tag = version.map(|version| [(header::ETAG, tag_of(version))]);
@@ -251,8 +248,13 @@ async fn set_as_it_is(
 
 /// A condition that does not hold, with what the requester can read of the topic.
 async fn with_version(requester: &Requester, path: &TopicPath, refused: Problem) -> Problem {
-    let row = requester.fetch(&one(path)).await.ok().and_then(|mut page| page.rows.pop());
-    with_found(path, row.map(|row| row.version), refused)
+    with_found(path, version_at(requester, path).await, refused)
+}
+
+/// The version of a topic that the requester can read. The value is left out, because a large one might wait for memory.
+async fn version_at(requester: &Requester, path: &TopicPath) -> Option<Option<Index>> {
+    let mut page = requester.fetch(&Fetch { values: None, ..one(path) }).await.ok()?;
+    page.rows.pop().map(|row| row.version)
 }
 
 /// The same with a version that has been read; none: of no topic.

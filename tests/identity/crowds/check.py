@@ -15,11 +15,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
 
-from crowds import continuity, floods, growth, http2, memory, rules, shares, sockets, turns
+from crowds import continuity, floods, growth, http2, memory, rules, shares, sockets, turns, upload_floods
 from crowds.nodes import started
 from crowds.transfers import PHASES
 
-QUICK_CHECKS = shares.CHECKS | rules.CHECKS | continuity.CHECKS | http2.CHECKS | floods.CHECKS | sockets.CHECKS
+QUICK_CHECKS = shares.CHECKS | rules.CHECKS | continuity.CHECKS | http2.CHECKS | floods.CHECKS
+QUICK_CHECKS |= sockets.CHECKS | upload_floods.CHECKS
 CHECKS = QUICK_CHECKS | growth.CHECKS | turns.CHECKS
 # This only ends a check that hangs. A debug build beside other tests needs over two minutes for some checks.
 CHECK_TIMEOUT_S = 360

@@ -12,12 +12,14 @@ from edge_nodes import PORTS
 from crowds.nodes import MIB, Cluster
 
 INTERVAL_S = 0.5
+ESTABLISHED, CLOSE_WAIT = "01", "08"
 
 
 def queued_bytes(ports: set[int]) -> int:
-    """Counts the payload only, without the kernel's overhead."""
+    """Counts the payload only, without the kernel's overhead. A socket is charged to a container once it has been accepted."""
     rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
-    return sum(int(size, 16) for row in rows if int(row[1][-4:], 16) in ports for size in row[4].split(":"))
+    accepted = (row for row in rows if row[9] != "0" or row[3] not in (ESTABLISHED, CLOSE_WAIT))
+    return sum(int(size, 16) for row in accepted if int(row[1][-4:], 16) in ports for size in row[4].split(":"))
 
 
 def resident_bytes(pid: int, figure: str) -> int:

@@ -25,15 +25,19 @@ enum Tier {
     Preferred,
     Large,
     FurtherLogins,
+    RefusedLogins,
 }
 
 /// The memory of one socket.
 #[derive(Debug, Clone)]
 pub(super) struct Holding {
     pub(super) cookie: u64,
+    /// The place of the socket in the order of all accepted ones.
+    pub(super) number: u64,
     pub(super) holder: Holder,
     /// False until the client has logged in. The holder is its address then.
     pub(super) is_known: bool,
+    pub(super) is_refused: bool,
     pub(super) bytes: u64,
     /// The number of the measurement since which the socket has held memory.
     pub(super) since: u64,
@@ -54,10 +58,9 @@ pub(super) fn refused(
     let reserve = (limit_bytes / 8).max(RESERVE_BYTES_MIN).min(limit_bytes / 3);
     let open = limit_bytes.saturating_sub(reserve);
     let pool = FairShare::new(open, reserve).with_unit(MESSAGE_BYTES);
-    let mut logins: Vec<_> = holdings.iter().filter(|it| !it.is_known).collect();
-    let newest = take_logins(&mut logins, open / 4, |it| (false, Reverse((it.since, it.cookie))));
-    let oldest =
-        take_logins(&mut logins, open / 4, |it| (it.bytes > ORDINARY_BYTES, (it.since, it.cookie)));
+    let mut logins: Vec<_> = holdings.iter().filter(|it| !it.is_known && !it.is_refused).collect();
+    let newest = take_logins(&mut logins, open / 4, |it| (false, Reverse(it.number)));
+    let oldest = take_logins(&mut logins, open / 4, |it| (it.bytes > ORDINARY_BYTES, it.number));
     // One principal can be a whole fleet, whose ordinary clients must outlast its large transfers.
     holdings.sort_by_key(|it| (it.bytes > ORDINARY_BYTES, it.since, it.cookie));
     let mut by_holder: HashMap<&Holder, u64> = HashMap::new();
@@ -69,6 +72,7 @@ pub(super) fn refused(
         let tier = match *own {
             _ if newest.contains(&holding.cookie) => Tier::NewLogins,
             _ if oldest.contains(&holding.cookie) => Tier::Preferred,
+            _ if !holding.is_known && holding.is_refused => Tier::RefusedLogins,
             _ if !holding.is_known => Tier::FurtherLogins,
             ..=ORDINARY_BYTES => Tier::Ordinary,
             own if *class != ClientClass::EndUser && own <= open / 4 => Tier::Preferred,
@@ -131,8 +135,10 @@ mod tests {
         let sockets = (0..).zip(groups).flat_map(|(since, &(name, class, count, users, bytes))| {
             (0..count).map(move |number| Holding {
                 cookie: since << 32 | number,
+                number: since << 32 | number,
                 holder: Holder { class, principal: format!("{name}{}", number % users).into() },
                 is_known: !name.starts_with("address"),
+                is_refused: name.ends_with("refused"),
                 bytes,
                 since,
             })
@@ -211,6 +217,12 @@ mod tests {
             ("address", EndUser, 3_000, 1, WAITING),
         ];
         assert_eq!(kept(&groups, "")[2..4], [300, 10]);
+    }
+
+    #[test]
+    fn refused_logins_give_way_to_all_others() {
+        let refused = ("address refused", EndUser, 500, 1, WAITING);
+        assert_eq!(kept(&[refused, ("address", EndUser, 200, 1, WAITING), refused], "")[1], 200);
     }
 
     #[test]

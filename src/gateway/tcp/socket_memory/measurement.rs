@@ -18,7 +18,10 @@ pub(super) struct Measurement {
     pub(super) covered_bytes: u64,
     /// The memory of closed sockets, which the node cannot free.
     pub(super) closed_bytes: u64,
-    /// The memory of all sockets that are not covered, and the part of it that is output.
+    /// The connections that wait to be accepted, and their input. The kernel charges it to the node only after that.
+    pub(super) backlog: usize,
+    pub(super) backlog_bytes: u64,
+    /// The memory of all other sockets that are not covered, and the part of it that is output.
     pub(super) bytes: u64,
     pub(super) output_bytes: u64,
 }
@@ -33,16 +36,18 @@ pub(super) struct Large {
 
 impl Measurement {
     pub(super) fn take(memory: &SocketMemory) -> io::Result<Self> {
-        let mut found = HashMap::default();
+        let (mut measurement, mut found) = (Self::default(), HashMap::default());
         let listeners = lock(&memory.listeners).clone();
         for listener in listeners {
             platform::socket_usage(listener, |usage| {
-                if usage.bytes() > 0 {
+                if usage.is_in_backlog {
+                    measurement.backlog += 1;
+                    measurement.backlog_bytes += usage.bytes();
+                } else if usage.bytes() > 0 {
                     found.insert(usage.cookie, usage);
                 }
             })?;
         }
-        let mut measurement = Self::default();
         for (&cookie, socket) in &*lock(&memory.by_cookie) {
             let usage = found
                 .remove(&cookie)

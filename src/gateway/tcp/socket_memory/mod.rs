@@ -9,6 +9,7 @@
 
 mod departures;
 mod giving_way;
+mod login_load;
 mod measurement;
 mod narrowing;
 mod output_credit;
@@ -21,6 +22,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 
+use tokio::sync::oneshot;
+
+pub(super) use self::login_load::LARGE_LOGIN_BYTES;
+use self::login_load::LoginLoad;
 use self::output_credit::OutputCredit;
 pub use self::stream::MeteredStream;
 use self::stream::Socket;
@@ -34,8 +39,11 @@ pub(crate) struct SocketMemory {
     by_cookie: Mutex<HashMap<u64, Arc<Socket>>>,
     by_principal: Mutex<HashMap<Arc<str>, u64>>,
     bytes: AtomicU64,
+    accepted: AtomicU64,
+    pub(super) logins: LoginLoad,
     output: OutputCredit,
     reviewer: OnceLock<Thread>,
+    awaited: Mutex<Vec<oneshot::Sender<()>>>,
 }
 
 impl SocketMemory {
@@ -46,6 +54,14 @@ impl SocketMemory {
 
     pub(crate) fn used_by(&self, principal: &str) -> u64 {
         lock(&self.by_principal).get(principal).copied().unwrap_or(0)
+    }
+
+    /// Asks for a measurement, and completes when its result has been enforced.
+    pub(super) fn next_measurement(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (sender, measured) = oneshot::channel();
+        lock(&self.awaited).push(sender);
+        self.wake_review();
+        async { drop(measured.await) }
     }
 
     fn socket(&self, cookie: u64) -> Option<Arc<Socket>> {

@@ -40,6 +40,8 @@ struct Review {
     /// The first measurement that has found each of the present holdings.
     since: HashMap<u64, u64>,
     covered_bytes: u64,
+    backlog_bytes: u64,
+    backlog_max: usize,
     /// The measured output, and the position in all output at that time. `None` while the measurement fails.
     output: Option<(u64, u64)>,
     has_warned: bool,
@@ -59,6 +61,8 @@ pub(super) fn start(context: &GatewayContext) {
         measurements: 0,
         since: HashMap::default(),
         covered_bytes: 0,
+        backlog_bytes: 0,
+        backlog_max: platform::backlog_max().unwrap_or(0),
         output: None,
         has_warned: false,
     };
@@ -92,7 +96,10 @@ impl Review {
         let needs_output = self.held_output(written, reading).is_some_and(|(held, unmeasured)| {
             OutputCredit::needs_measurement(unmeasured, held, reading.limit_bytes)
         });
-        match self.schedule.step(reading, needs_output, self.clock.now()) {
+        // The listeners continue when these senders are dropped.
+        let awaited = std::mem::take(&mut *lock(&self.memory.awaited));
+        let step = self.schedule.step(reading, needs_output, self.clock.now());
+        match if awaited.is_empty() { step } else { Step::Measure } {
             Step::Wait => {}
             Step::Forget => {
                 self.output = self.output.map(|_| (0, written));
@@ -107,6 +114,11 @@ impl Review {
             Some((held, _)) => self.memory.output.renew(written, held, reading.limit_bytes),
             None => self.memory.output.stop_renewing(),
         }
+        let used_bytes =
+            self.schedule.estimate_bytes(reading).unwrap_or_else(|| self.memory.bytes());
+        self.memory
+            .logins
+            .set_free_bytes(reading.limit_bytes.saturating_sub(used_bytes + self.backlog_bytes));
         metrics::socket_memory(self.memory.bytes(), reading.limit_bytes);
         let (now, pause) = (self.clock.now(), self.schedule.pause(reading));
         self.narrowing.restore_if_calm(&self.memory, now);
@@ -163,11 +175,13 @@ impl Review {
 
     /// Returns whether any socket had to give way.
     fn enforce(&mut self, measurement: &Measurement, base: Reading) -> bool {
+        let backlog_growth = measurement.backlog_bytes.saturating_sub(self.backlog_bytes);
         let (holdings, now) = (self.take_on(measurement), self.clock.now());
         let Measurement { large, closed_bytes, bytes, .. } = measurement;
         // The measurement has missed a part of the input that arrived during it, and as much arrives during the next one.
         let arrived = platform::machine_socket_bytes().zip(base.machine_bytes);
-        let coming_bytes = 2 * arrived.map_or(0, |(after, before)| after.saturating_sub(before));
+        let coming_bytes =
+            2 * arrived.map_or(0, |(after, before)| after.saturating_sub(before + backlog_growth));
         let taken_bytes = self.taken_bytes() + coming_bytes;
         // The holdings include memory of the process, which must not count twice.
         let process_bytes =
@@ -193,19 +207,23 @@ impl Review {
     fn take_on(&mut self, measurement: &Measurement) -> Vec<Holding> {
         self.measurements += 1;
         self.covered_bytes = measurement.covered_bytes;
+        self.backlog_bytes = measurement.backlog_bytes;
         let holding = |Large { socket, usage, process_bytes }: &Large| {
             let (holder, is_known) = socket.holder();
             let since = self.since.get(&usage.cookie).copied().unwrap_or(self.measurements);
             Holding {
                 cookie: usage.cookie,
+                number: socket.number,
                 holder,
                 is_known,
+                is_refused: socket.is_refused(),
                 bytes: usage.bytes() + process_bytes,
                 since,
             }
         };
         let holdings: Vec<_> = measurement.large.iter().map(holding).collect();
         self.since = holdings.iter().map(|it| (it.cookie, it.since)).collect();
+        self.memory.logins.set_backlog(measurement.backlog, self.backlog_max);
         let mut by_principal = HashMap::default();
         for Holding { holder, bytes, .. } in &holdings {
             *by_principal.entry(Arc::clone(&holder.principal)).or_default() += bytes;

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::output_credit::Mode;
-use super::{SocketMemory, lock};
+use super::{LARGE_LOGIN_BYTES, SocketMemory, lock};
 use crate::tcp::proxy_protocol::Peek;
 use quorate_domain::limits::{ClientClass, Exceeded};
 use quorate_runtime::memory::{BufferAccount, Holder, SocketAccount};
@@ -42,10 +42,12 @@ pub struct MeteredStream {
     /// Small writes spend the credit together, because all workers share it.
     unspent_bytes: usize,
     is_known: bool,
+    is_large_login: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct Socket {
+    pub(super) number: u64,
     /// `None` if the stream could not move to its worker.
     stream: Mutex<Option<TcpStream>>,
     client: Mutex<(IpAddr, Option<SocketAccount>)>,
@@ -62,6 +64,11 @@ impl Socket {
         }
         let principal = lock(&self.client).0.to_string().into();
         (Holder { class: ClientClass::EndUser, principal }, false)
+    }
+
+    /// Whether the node has refused the client, and only delays its answer or the end of the connection.
+    pub(super) fn is_refused(&self) -> bool {
+        lock(&self.client).1.as_ref().is_some_and(SocketAccount::is_refused)
     }
 
     fn account(&self) -> Option<BufferAccount> {
@@ -127,6 +134,7 @@ impl MeteredStream {
     ) -> Self {
         let cookie = platform::socket_cookie(&stream);
         let socket = Arc::new(Socket {
+            number: memory.accepted.fetch_add(1, Ordering::Relaxed),
             stream: Mutex::new(Some(stream)),
             client: Mutex::new((address, None)),
             is_leaving: AtomicBool::new(false),
@@ -141,6 +149,7 @@ impl MeteredStream {
             mode: Mode::Free,
             unspent_bytes: 0,
             is_known: false,
+            is_large_login: false,
         }
     }
 
@@ -178,6 +187,12 @@ impl MeteredStream {
             let before = self.socket.login_bytes.load(Ordering::Relaxed);
             let after = (before.max(LOGIN_BYTES_MIN) + bytes as u64).min(LOGIN_BYTES_MAX);
             self.socket.login_bytes.store(after, Ordering::Relaxed);
+            if !self.is_large_login && after >= LOGIN_BYTES_MIN + LARGE_LOGIN_BYTES {
+                self.is_large_login = true;
+                self.memory.logins.count_login(true);
+            }
+        } else if !self.is_large_login {
+            self.memory.logins.count_login(false);
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
 use bytes::{Bytes, BytesMut};
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::pool::Account;
@@ -115,7 +115,11 @@ impl Lines {
             }
             if self.buffer.len() >= LONG_LINE_BYTES && !is_long {
                 // It keeps its place among the short ones until then.
-                (place, is_long, until) = (self.account.large_body().await, true, None);
+                let turn = self.upload.unless_overdue(self.account.large_body().map(Ok));
+                match turn.await {
+                    Ok(turn) => (place, is_long, until) = (turn, true, None),
+                    Err(refusal) => return Some(Err(self.give_up(refusal))),
+                }
             }
             let part = match self.buffer.is_empty() {
                 true => {

@@ -1,0 +1,73 @@
+"""A crowd keeps beginning uploads on new HTTP connections, and neighbours at its address upload meanwhile."""
+
+import asyncio
+import selectors
+import socket
+import time
+from collections import Counter, deque
+from contextlib import suppress
+from functools import partial
+
+from crowds.nodes import Checks, Cluster
+from crowds.socket_queues import peak_mib_with_sockets
+from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES
+
+UPLOADERS, FLOOD_S, PAUSE_S = 2000, 12, 0.5
+VALUE = b"v" * 500_000
+NEIGHBOURS = ("ann", "bob", "backend")
+
+
+def flood(port: int, authorization: str, until: float) -> int:
+    """Returns the number of connections. Coroutines would be slower than the node, and no crowd would build up."""
+    headers = [f"Host: 127.0.0.1:{port}", f"Authorization: {authorization}", f"Content-Length: {len(VALUE)}"]
+    beginning = "\r\n".join(["PUT /v1/topics/crowd HTTP/1.1", *headers, "", ""]).encode() + VALUE[:UNFINISHED_BYTES]
+    due, count = deque([0.0] * UPLOADERS), 0
+    with selectors.DefaultSelector() as waiting:
+        while time.monotonic() < until:
+            while due and due[0] <= time.monotonic():
+                due.popleft()
+                link = socket.create_connection(("127.0.0.1", port))
+                link.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
+                with suppress(OSError):
+                    link.send(beginning, socket.MSG_DONTWAIT)
+                waiting.register(link, selectors.EVENT_READ, link)
+                count += 1
+            for ended, _ in waiting.select(0.01):
+                waiting.unregister(ended.data).data.close()
+                due.append(time.monotonic() + PAUSE_S)
+        for left in waiting.get_map().values():
+            left.data.close()
+    return count
+
+
+def upload(cluster: Cluster, name: str, until: float) -> Counter[str]:
+    outcomes: Counter[str] = Counter()
+    while time.monotonic() < until:
+        try:
+            outcomes[str(cluster.request(name, "PUT", f"/v1/topics/{name}", VALUE)[0])] += 1
+        except OSError as error:
+            outcomes[type(error).__name__] += 1
+    return outcomes
+
+
+async def upload_flood(has_token: bool, cluster: Cluster) -> None:
+    """Without a token, the crowd's requests wait for their refusal."""
+    for name in (*NEIGHBOURS, "greedy"):
+        assert cluster.request(name, "PUT", f"/v1/topics/{name}", b"first")[0] == 201
+    authorization = cluster.authorization("greedy") if has_token else "Bearer expired"
+    until = time.monotonic() + FLOOD_S
+    with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
+        connections, *neighbours = await asyncio.gather(
+            asyncio.to_thread(flood, cluster.port("web_listen", 0), authorization, until),
+            *(asyncio.to_thread(upload, cluster, name, until) for name in NEIGHBOURS),
+        )
+    print(f"       {connections} connections have raised the node and its sockets to {peak.result():.0f} MiB.")
+    assert connections > UPLOADERS, "the crowd has not reconnected"
+    assert peak.result() < MEMORY_MIB
+    assert all(set(outcomes) == {"200"} for outcomes in neighbours), neighbours
+
+
+CHECKS: Checks = {
+    "upload_flood": (partial(upload_flood, True), SETTINGS),
+    "refused_upload_flood": (partial(upload_flood, False), SETTINGS),
+}
