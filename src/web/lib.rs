@@ -250,7 +250,7 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
 /// Counts requests that have failed, and delays the answers that are marked so.
 async fn end_failure(
     State(context): State<Arc<WebContext>>,
-    connection: Option<Extension<Arc<ClientConnection>>>,
+    Extension(connection): Extension<Arc<ClientConnection>>,
     response: Response,
 ) -> Response {
     let status = response.status();
@@ -258,10 +258,7 @@ async fn end_failure(
         metrics::web_request_failed(status.as_u16());
     }
     if response.extensions().get::<Delayed>().is_some() {
-        let socket = connection.and_then(|it| it.own_socket());
-        socket.iter().for_each(|it| it.set_refused(true));
-        context.gateway.shutdown.pause(REFUSAL_DELAY).await;
-        socket.iter().for_each(|it| it.set_refused(false));
+        connection.delay_refusal(context.gateway.shutdown.pause(REFUSAL_DELAY)).await;
     }
     response
 }

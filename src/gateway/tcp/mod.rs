@@ -38,7 +38,6 @@ pub(crate) use self::socket_memory::SocketMemory;
 pub use self::tls::PortTls;
 use crate::context::GatewayContext;
 use quorate_domain::limits::Limit;
-use quorate_runtime::platform;
 use quorate_runtime::supervisor::Placement;
 use quorate_runtime::telemetry::metrics;
 use quorate_transport::tls::Identity;
@@ -151,16 +150,16 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             () = stop.stopped() => return,
             () = pace.renew() => continue,
             accepted = listener.accept(), if may_accept => {
-                if let Ok((stream, remote)) = &accepted
-                    && !pace.admits(remote.ip(), || platform::unread_bytes(stream))
-                {
-                    metrics::limit_exceeded(Limit::SocketBytes);
-                    continue;
-                }
                 let meter = |(stream, remote): (_, SocketAddr)| {
                     (MeteredStream::new(&context.sockets, stream, remote.ip()), remote)
                 };
-                (accepted.map(meter), false)
+                match accepted.map(meter) {
+                    Ok((stream, remote)) if !pace.admits(&stream, remote.ip()) => {
+                        metrics::limit_exceeded(Limit::SocketBytes);
+                        continue;
+                    }
+                    accepted => (accepted, false),
+                }
             }
             Some(named) = proxied.next() => match named {
                 Some(named) => (Ok(named), true),

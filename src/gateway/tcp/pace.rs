@@ -1,14 +1,15 @@
-//! Starts new connections no faster than the workers identify their clients, while large requests could fill the memory.
+//! Starts new connections no faster than the node identifies their clients, while large requests could fill the memory.
 //!
-//! The node would otherwise have to close some of them unread, and could hit anybody at their address. The pace follows only the
-//! node's own work, so clients that stall cannot lower it.
+//! The node would otherwise have to close some of them unread, and could hit anybody at their address. The pace follows the
+//! node's own work, and clients that stall cannot lower it below about a thousand connections per second.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
+use tokio::time::Instant;
 
-use super::socket_memory::LARGE_LOGIN_BYTES;
+use super::socket_memory::{LARGE_LOGIN_BYTES, Login, MeteredStream};
 use crate::context::GatewayContext;
 
 /// The connections that are accepted during one round of the workers.
@@ -17,6 +18,11 @@ const ACCEPTED_MAX: usize = 16;
 const DEQUEUED_MAX: usize = 2 * ACCEPTED_MAX;
 /// While the backlog is long, an address with so many connections in a round gets no further large ones.
 const ADDRESS_ACCEPTED_MAX: usize = ACCEPTED_MAX / 4;
+/// A login also waits for other things than a worker. No further ones are accepted while so many are pending, of which each counts for
+/// [`PENDING_TIME`] at most.
+const PENDING_MAX: usize = 6 * ACCEPTED_MAX;
+const PENDING_TIME: Duration = Duration::from_millis(100);
+const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The pace of one listener.
 pub(super) struct Pace<'a> {
@@ -27,9 +33,10 @@ pub(super) struct Pace<'a> {
     accepted: Vec<IpAddr>,
     accepted_max: usize,
     dequeued: usize,
+    pending: Vec<(Instant, Login)>,
     /// The input that has left the backlog since the listener last asked for a measurement.
     unmeasured_bytes: u64,
-    round: Option<BoxFuture<'a, ()>>,
+    round: Option<BoxFuture<'static, ()>>,
 }
 
 impl<'a> Pace<'a> {
@@ -40,6 +47,7 @@ impl<'a> Pace<'a> {
             accepted: Vec::new(),
             accepted_max: ACCEPTED_MAX,
             dequeued: 0,
+            pending: Vec::new(),
             unmeasured_bytes: 0,
             round: None,
         }
@@ -59,12 +67,12 @@ impl<'a> Pace<'a> {
     }
 
     /// Counts an accepted connection. Returns false if it must be closed, which happens only while the backlog is long.
-    pub(super) fn admits(&mut self, address: IpAddr, unread_bytes: impl FnOnce() -> u64) -> bool {
+    pub(super) fn admits(&mut self, stream: &MeteredStream, address: IpAddr) -> bool {
         let logins = &self.context.sockets.logins;
         if !logins.is_tight() {
             return true;
         }
-        let bytes = unread_bytes();
+        let bytes = stream.unread_bytes();
         self.unmeasured_bytes += bytes;
         let is_paced = if bytes >= LARGE_LOGIN_BYTES {
             let own = self.accepted.iter().filter(|it| **it == address).count();
@@ -77,6 +85,9 @@ impl<'a> Pace<'a> {
             self.has_room() && !self.is_encrypted && logins.is_high()
         };
         self.accepted.extend(is_paced.then_some(address));
+        if is_paced && !self.is_encrypted {
+            self.pending.push((self.context.clock.now() + PENDING_TIME, stream.login()));
+        }
         true
     }
 
@@ -86,30 +97,44 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Waits for the workers if either count is at its limit, and otherwise never completes. Cancel-safe.
+    /// Waits for the node if either count is at its limit, and otherwise never completes. Cancel-safe.
     pub(super) async fn renew(&mut self) {
         if self.has_room() && self.may_dequeue() {
             return std::future::pending().await;
         }
-        let GatewayContext { supervisor, sockets, .. } = self.context;
-        let begin = || {
-            let is_due = self.unmeasured_bytes >= sockets.logins.unmeasured_bytes_max();
-            let measurement = is_due.then(|| {
-                self.unmeasured_bytes = 0;
-                sockets.next_measurement()
-            });
-            let workers = supervisor.round_of_workers();
-            async {
-                workers.await;
-                futures::future::OptionFuture::from(measurement).await;
-            }
-            .boxed()
+        if self.round.is_none() {
+            self.round = Some(self.begin_round());
+        }
+        OptionFuture::from(self.round.as_mut()).await;
+        self.accepted_max = if self.has_many_pending() {
+            0
+        } else if self.may_dequeue() || self.is_encrypted {
+            ACCEPTED_MAX
+        } else {
+            // Queued connections hold memory already, so they come before new ones.
+            1
         };
-        self.round.get_or_insert_with(begin).await;
-        // Queued connections hold memory already, so they come before new ones.
-        let is_draining = !self.may_dequeue() && !self.is_encrypted;
-        self.accepted_max = if is_draining { 1 } else { ACCEPTED_MAX };
         (self.dequeued, self.round) = (0, None);
         self.accepted.clear();
+    }
+
+    fn begin_round(&mut self) -> BoxFuture<'static, ()> {
+        let GatewayContext { supervisor, sockets, .. } = self.context;
+        let is_due = self.unmeasured_bytes >= sockets.logins.unmeasured_bytes_max();
+        let measurement = is_due.then(|| {
+            self.unmeasured_bytes = 0;
+            sockets.next_measurement()
+        });
+        let pause = (self.accepted_max == 0).then(|| tokio::time::sleep(PENDING_POLL_INTERVAL));
+        let workers = supervisor.round_of_workers();
+        Box::pin(async {
+            tokio::join!(workers, OptionFuture::from(measurement), OptionFuture::from(pause));
+        })
+    }
+
+    fn has_many_pending(&mut self) -> bool {
+        let now = self.context.clock.now();
+        self.pending.retain(|(until, login)| now < *until && login.is_pending());
+        self.pending.len() >= PENDING_MAX
     }
 }

@@ -211,6 +211,14 @@ impl ClientConnection {
         self.permit.socket().set_refused(true);
     }
 
+    /// Awaits the `pause` before the refusal of one request. The socket is the first to give way meanwhile.
+    pub(super) async fn delay_refusal(&self, pause: impl Future<Output = ()>) {
+        let Some(socket) = self.own_socket() else { return pause.await };
+        socket.set_refused(true);
+        pause.await;
+        socket.set_refused(self.is_refused());
+    }
+
     /// The client broke a limit or a rule.
     pub(super) fn is_refused(&self) -> bool {
         self.refused_at().is_some()

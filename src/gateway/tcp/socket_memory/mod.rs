@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 pub(super) use self::login_load::LARGE_LOGIN_BYTES;
 use self::login_load::LoginLoad;
 use self::output_credit::OutputCredit;
+pub(super) use self::stream::Login;
 pub use self::stream::MeteredStream;
 use self::stream::Socket;
 use crate::context::GatewayContext;

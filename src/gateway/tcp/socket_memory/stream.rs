@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt as _;
@@ -126,6 +126,17 @@ impl Socket {
     }
 }
 
+/// Observes a connection until its client is known.
+#[derive(Debug)]
+pub(in crate::tcp) struct Login(Weak<Socket>);
+
+impl Login {
+    pub(in crate::tcp) fn is_pending(&self) -> bool {
+        let is_pending = |it: Arc<Socket>| it.account().is_none() && !it.is_refused();
+        self.0.upgrade().is_some_and(is_pending)
+    }
+}
+
 impl MeteredStream {
     pub(in crate::tcp) fn new(
         memory: &Arc<SocketMemory>,
@@ -155,6 +166,14 @@ impl MeteredStream {
 
     pub(in crate::tcp) fn belongs_to(&self, address: IpAddr, account: Option<SocketAccount>) {
         *lock(&self.socket.client) = (address, account);
+    }
+
+    pub(in crate::tcp) fn login(&self) -> Login {
+        Login(Arc::downgrade(&self.socket))
+    }
+
+    pub(in crate::tcp) fn unread_bytes(&self) -> u64 {
+        self.configure(|it| Ok(platform::unread_bytes(it))).unwrap_or(0)
     }
 
     /// Makes the runtime of the calling task wake the stream's readers and writers.
