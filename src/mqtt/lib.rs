@@ -44,7 +44,7 @@ use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::inbox::Inbox;
 use quorate_gateway::session::open::ClientAddress;
 use quorate_gateway::stream_front::Stream;
-use quorate_gateway::tcp::{self, ListenError, TcpClient, TcpPort};
+use quorate_gateway::tcp::{self, FirstBytes, ListenError, TcpClient, TcpPort};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::telemetry::{event, metrics};
 use quorate_transport::tls::Identity;
@@ -95,20 +95,16 @@ impl MqttListener {
         let mqtt = &context.limits.mqtt;
         let tls = tls.map(|tls| tls.for_devices(context));
         let tls = tls.map(|tls| tls.acceptor(mqtt.tls_version_min, mqtt.tls_record_bytes));
-        let is_encrypted = tls.is_some();
+        // Clients wait for CONNACK before they send much, so their credentials are not needed earlier.
+        let first_bytes =
+            if tls.is_some() { FirstBytes::Encrypted } else { FirstBytes::Plain(|_| &[]) };
         let (shared, front) = (Arc::clone(context), Arc::clone(front));
         let serve = move |stream, client| {
             serve_tcp(Arc::clone(&shared), Arc::clone(&front), tls.clone(), stream, client)
         };
         let endpoint = gateway.endpoint().clone();
-        let accepting = tcp::accept(
-            Arc::clone(context),
-            endpoint,
-            listener,
-            is_encrypted,
-            "MQTT client",
-            serve,
-        );
+        let accepting =
+            tcp::accept(Arc::clone(context), endpoint, listener, first_bytes, "MQTT client", serve);
         gateway.add_listener(context.supervisor.spawn("MQTT listener", accepting));
     }
 }

@@ -44,7 +44,7 @@ use crate::{socket, unread};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::set_aside::SetAside;
-use quorate_gateway::tcp::{self, EDGE, ListenError, TcpClient, TcpPort};
+use quorate_gateway::tcp::{self, EDGE, FirstBytes, ListenError, TcpClient, TcpPort};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::metrics;
@@ -152,7 +152,8 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
     // The port carries MQTT too, over WebSocket.
     let tls = tls.map(|tls| tls.acceptor(gateway.limits.mqtt.tls_version_min, None));
     let request_lines = Arc::new(Semaphore::new(request_memory::ALL_LINES_BYTES));
-    let is_encrypted = tls.is_some();
+    let first_bytes =
+        if tls.is_some() { FirstBytes::Encrypted } else { FirstBytes::Plain(credentials_in) };
     let server = Arc::new(Server { context, router, tls, request_lines });
     let serve = |stream, TcpClient { remote, permit, placement }| {
         let connection = Arc::new(ClientConnection::new(permit).placed(placement));
@@ -162,7 +163,16 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
             Client { remote, connection, is_refusing: Arc::default() },
         )
     };
-    tcp::accept(gateway, endpoint, listener, is_encrypted, "web client", serve).await;
+    tcp::accept(gateway, endpoint, listener, first_bytes, "web client", serve).await;
+}
+
+/// The header with the credentials in the beginning of a request that has not been parsed.
+fn credentials_in(bytes: &[u8]) -> &[u8] {
+    let header = |name: &[u8]| {
+        let mut head = bytes.split(|byte| *byte == b'\n').take_while(|line| line.len() > 1);
+        head.find(|line| line.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name)))
+    };
+    header(b"authorization:").or_else(|| header(b"cookie:")).unwrap_or_default()
 }
 
 /// One connection, until it ends or becomes a WebSocket.
@@ -461,6 +471,19 @@ mod tests {
         let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
         stream.read_exact(&mut payload).await.unwrap();
         (head[3], payload)
+    }
+
+    #[test]
+    fn credentials_are_found_only_in_the_head() {
+        let cases: [(&[u8], &[u8]); 4] = [
+            (b"PUT / HTTP/1.1\r\nCookie: a\r\nAUTHORIZATION: b\r\n\r\n", b"AUTHORIZATION: b\r"),
+            (b"PUT / HTTP/1.1\r\nCookie: cut", b"Cookie: cut"),
+            (b"PUT / HTTP/1.1\r\n\r\nCookie: body", b""),
+            (b"\xff", b""),
+        ];
+        for (bytes, expected) in cases {
+            assert_eq!(credentials_in(bytes), expected);
+        }
     }
 
     #[tokio::test]

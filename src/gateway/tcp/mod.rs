@@ -4,6 +4,7 @@ mod forwarded;
 mod pace;
 mod proxy_protocol;
 mod refused_handshakes;
+mod senders;
 mod slow_login;
 mod socket_memory;
 mod tls;
@@ -114,6 +115,14 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
+/// What a port can see of a client before its login.
+#[derive(Debug, Clone, Copy)]
+pub enum FirstBytes {
+    Encrypted,
+    /// The function finds the unchecked credentials in them, by which the users of one address are told apart.
+    Plain(fn(&[u8]) -> &[u8]),
+}
+
 /// A connection that the limits allow.
 pub struct TcpClient {
     /// The address in its PROXY header, if it has one.
@@ -128,7 +137,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     context: Arc<GatewayContext>,
     endpoint: Endpoint,
     listener: TcpListener,
-    is_encrypted: bool,
+    first_bytes: FirstBytes,
     name: &'static str,
     serve: impl Fn(MeteredStream, TcpClient) -> F,
 ) {
@@ -138,7 +147,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     let mut stop = context.supervisor.stop_signal();
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
     let (mut queued, mut proxied) = (FuturesUnordered::new(), FuturesUnordered::new());
-    let mut pace = Pace::new(&context, is_encrypted);
+    let mut pace = Pace::new(&context, matches!(first_bytes, FirstBytes::Encrypted));
     let start = |stream: MeteredStream, remote: SocketAddr, permit: ConnectionPermit| {
         stream.belongs_to(remote.ip(), Some(permit.socket().clone()));
         let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
@@ -151,7 +160,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             () = pace.renew() => continue,
             accepted = listener.accept(), if may_accept => {
                 let meter = |(stream, remote): (_, SocketAddr)| {
-                    (MeteredStream::new(&context.sockets, stream, remote.ip()), remote)
+                    (MeteredStream::new(&context.sockets, stream, remote.ip(), first_bytes), remote)
                 };
                 match accepted.map(meter) {
                     Ok((stream, remote)) if !pace.admits(&stream, remote.ip()) => {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::time::Instant;
 
+use super::senders::Senders;
 use super::socket_memory::{LARGE_LOGIN_BYTES, Login, MeteredStream};
 use crate::context::GatewayContext;
 
@@ -16,8 +17,6 @@ use crate::context::GatewayContext;
 const ACCEPTED_MAX: usize = 16;
 /// More leave the queues of their addresses in that time, so that the queues shrink.
 const DEQUEUED_MAX: usize = 2 * ACCEPTED_MAX;
-/// While the backlog is long, an address with so many connections in a round gets no further large ones.
-const ADDRESS_ACCEPTED_MAX: usize = ACCEPTED_MAX / 4;
 /// A login also waits for other things than a worker. No further ones are accepted while so many are pending, of which each counts for
 /// [`PENDING_TIME`] at most.
 const PENDING_MAX: usize = 6 * ACCEPTED_MAX;
@@ -30,7 +29,8 @@ pub(super) struct Pace<'a> {
     /// A TLS client sends little before its handshake, so it can wait in the queue of its address, where it delays no other address.
     /// Other clients wait in the kernel's backlog, which a memory limit does not count.
     is_encrypted: bool,
-    accepted: Vec<IpAddr>,
+    senders: Senders,
+    accepted: usize,
     accepted_max: usize,
     dequeued: usize,
     pending: Vec<(Instant, Login)>,
@@ -44,7 +44,8 @@ impl<'a> Pace<'a> {
         Self {
             context,
             is_encrypted,
-            accepted: Vec::new(),
+            senders: Senders::new(context.clock.now()),
+            accepted: 0,
             accepted_max: ACCEPTED_MAX,
             dequeued: 0,
             pending: Vec::new(),
@@ -55,7 +56,8 @@ impl<'a> Pace<'a> {
 
     /// A full backlog would drop the connections of all addresses, so a long one is shortened without a pause.
     pub(super) fn may_accept(&self) -> bool {
-        self.has_room() || self.context.sockets.logins.has_long_backlog()
+        let is_long = || self.context.sockets.logins.has_long_backlog();
+        self.has_room() || self.accepted < 2 * ACCEPTED_MAX && is_long()
     }
 
     pub(super) fn may_dequeue(&self) -> bool {
@@ -63,30 +65,29 @@ impl<'a> Pace<'a> {
     }
 
     fn has_room(&self) -> bool {
-        self.accepted.len() < self.accepted_max
+        self.accepted < self.accepted_max
     }
 
-    /// Counts an accepted connection. Returns false if it must be closed, which happens only while the backlog is long.
+    /// Counts an accepted connection. Returns false if it must be closed, which happens only to a busy sender while the backlog is long.
     pub(super) fn admits(&mut self, stream: &MeteredStream, address: IpAddr) -> bool {
         let logins = &self.context.sockets.logins;
         if !logins.is_tight() {
             return true;
         }
-        let bytes = stream.unread_bytes();
+        let (bytes, now) = (stream.unread_bytes(), self.context.clock.now());
         self.unmeasured_bytes += bytes;
         let is_paced = if bytes >= LARGE_LOGIN_BYTES {
-            let own = self.accepted.iter().filter(|it| **it == address).count();
-            let is_modest = own < ADDRESS_ACCEPTED_MAX && self.accepted.len() < 2 * ACCEPTED_MAX;
-            if !self.has_room() && !is_modest {
+            let is_busy = self.senders.count(address, stream.credentials(), now);
+            if is_busy && !self.has_room() {
                 return false;
             }
             true
         } else {
             self.has_room() && !self.is_encrypted && logins.is_high()
         };
-        self.accepted.extend(is_paced.then_some(address));
+        self.accepted += usize::from(is_paced);
         if is_paced && !self.is_encrypted {
-            self.pending.push((self.context.clock.now() + PENDING_TIME, stream.login()));
+            self.pending.push((now + PENDING_TIME, stream.login()));
         }
         true
     }
@@ -114,8 +115,7 @@ impl<'a> Pace<'a> {
             // Queued connections hold memory already, so they come before new ones.
             1
         };
-        (self.dequeued, self.round) = (0, None);
-        self.accepted.clear();
+        (self.accepted, self.dequeued, self.round) = (0, 0, None);
     }
 
     fn begin_round(&mut self) -> BoxFuture<'static, ()> {

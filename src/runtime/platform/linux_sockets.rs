@@ -42,6 +42,12 @@ pub fn unread_bytes(socket: impl AsFd) -> u64 {
     rustix::io::ioctl_fionread(socket).unwrap_or(0)
 }
 
+/// Copies the beginning of the unread input into `buffer` without taking it.
+pub fn peek_socket(socket: impl AsFd, buffer: &mut [u8]) -> &[u8] {
+    let peeked = rustix::net::recv(socket, &mut *buffer, RecvFlags::PEEK | RecvFlags::DONTWAIT);
+    buffer.get(..peeked.map_or(0, |(length, _)| length)).unwrap_or_default()
+}
+
 /// Resets a connection and frees its buffers, but keeps the file open.
 ///
 /// # Errors

@@ -62,6 +62,10 @@ pub fn socket_cookie(_socket: impl AsFd) -> Option<u64> {
     None
 }
 
+pub fn peek_socket(_socket: impl AsFd, _buffer: &mut [u8]) -> &[u8] {
+    &[]
+}
+
 pub fn unread_bytes(_socket: impl AsFd) -> u64 {
     0
 }

@@ -37,6 +37,8 @@ pub(super) struct Holding {
     pub(super) holder: Holder,
     /// False until the client has logged in. The holder is its address then.
     pub(super) is_known: bool,
+    /// A digest of the credentials that a login has shown.
+    pub(super) credentials: u64,
     pub(super) is_refused: bool,
     pub(super) bytes: u64,
     /// The number of the measurement since which the socket has held memory.
@@ -94,30 +96,35 @@ pub(super) fn refused(
     refused
 }
 
-/// Removes the logins that fit into `bytes_max`, and returns their cookies. Addresses take turns.
+/// Removes the logins that fit into `bytes_max`, and returns their cookies. Addresses take turns, and so do the
+/// credentials of one address.
 ///
-/// `order` says whether a login comes after all others, and gives its place among the logins of its address.
+/// `order` says whether a login comes after all others, and gives its place among the logins with the same credentials.
 fn take_logins<K: Ord>(
     logins: &mut Vec<&Holding>,
     bytes_max: u64,
     order: impl Fn(&Holding) -> (bool, K),
 ) -> HashSet<u64> {
     logins.sort_by_key(|it| order(it));
-    let mut by_address: HashMap<&Holder, u64> = HashMap::new();
-    let mut turns: Vec<_> = (logins.iter())
-        .map(|login| {
-            let own = by_address.entry(&login.holder).or_default();
-            *own += login.bytes;
-            (*own / STEP_BYTES, *login)
-        })
-        .collect();
-    turns.sort_by_key(|(turn, login)| (order(login).0, *turn));
+    for by_credentials in [true, false] {
+        let mut by_sender: HashMap<_, u64> = HashMap::new();
+        let mut turns: Vec<_> = (logins.iter())
+            .map(|&login| {
+                let sender = (&login.holder, by_credentials.then_some(login.credentials));
+                let own = by_sender.entry(sender).or_default();
+                *own += login.bytes;
+                ((order(login).0, *own / STEP_BYTES), login)
+            })
+            .collect();
+        turns.sort_by_key(|(turn, _)| *turn);
+        *logins = turns.into_iter().map(|(_, login)| login).collect();
+    }
     let mut total = 0;
-    let fitting = turns.iter().take_while(|(_, login)| {
+    let fitting = logins.iter().take_while(|login| {
         total += login.bytes;
         total <= bytes_max
     });
-    let taken: HashSet<_> = fitting.map(|(_, login)| login.cookie).collect();
+    let taken: HashSet<_> = fitting.map(|login| login.cookie).collect();
     logins.retain(|it| !taken.contains(&it.cookie));
     taken
 }
@@ -138,6 +145,7 @@ mod tests {
                 number: since << 32 | number,
                 holder: Holder { class, principal: format!("{name}{}", number % users).into() },
                 is_known: !name.starts_with("address"),
+                credentials: 0,
                 is_refused: name.ends_with("refused"),
                 bytes,
                 since,
@@ -217,6 +225,22 @@ mod tests {
             ("address", EndUser, 3_000, 1, WAITING),
         ];
         assert_eq!(kept(&groups, "")[2..4], [300, 10]);
+    }
+
+    #[test]
+    fn a_neighbour_with_other_credentials_is_kept_in_the_middle_of_a_flood() {
+        let holding = |number| Holding {
+            cookie: number,
+            number,
+            holder: Holder { class: EndUser, principal: "address".into() },
+            is_known: false,
+            credentials: if number == 1_500 { u64::MAX } else { number % 20 },
+            is_refused: false,
+            bytes: WAITING,
+            since: 0,
+        };
+        let refused = refused((0..3_000).map(holding).collect(), LIMIT, &HashMap::new());
+        assert!(refused.contains(&1_501) && !refused.contains(&1_500));
     }
 
     #[test]

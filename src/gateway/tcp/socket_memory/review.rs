@@ -216,6 +216,11 @@ impl Review {
                 number: socket.number,
                 holder,
                 is_known,
+                credentials: if is_known || usage.input_bytes == 0 {
+                    0
+                } else {
+                    socket.credentials()
+                },
                 is_refused: socket.is_refused(),
                 bytes: usage.bytes() + process_bytes,
                 since,

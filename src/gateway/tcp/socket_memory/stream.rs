@@ -1,10 +1,11 @@
 //! A client's TCP stream, whose buffers in the kernel the node can narrow and free while nothing reads or writes it.
 
+use std::hash::{DefaultHasher, Hasher as _};
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt as _;
@@ -14,6 +15,7 @@ use tokio::net::TcpStream;
 
 use super::output_credit::Mode;
 use super::{LARGE_LOGIN_BYTES, SocketMemory, lock};
+use crate::tcp::FirstBytes;
 use crate::tcp::proxy_protocol::Peek;
 use quorate_domain::limits::{ClientClass, Exceeded};
 use quorate_runtime::memory::{BufferAccount, Holder, SocketAccount};
@@ -29,6 +31,8 @@ const UNSENT_BYTES_MAX: u32 = 16 * 1024;
 /// The estimated memory of a connection that has not logged in, without its input, and with the most input that it can keep.
 const LOGIN_BYTES_MIN: u64 = 16 * 1024;
 const LOGIN_BYTES_MAX: u64 = 256 * 1024;
+/// The part of a request in which its credentials are looked for.
+const PEEKED_BYTES: usize = 4 * 1024;
 /// The estimated output that TLS or WebSocket has prepared while the socket takes no more.
 const BLOCKED_BYTES: u64 = 16 * 1024;
 
@@ -54,6 +58,8 @@ pub(super) struct Socket {
     is_leaving: AtomicBool,
     is_blocked: AtomicBool,
     login_bytes: AtomicU64,
+    first_bytes: FirstBytes,
+    credentials: OnceLock<u64>,
 }
 
 impl Socket {
@@ -64,6 +70,27 @@ impl Socket {
         }
         let principal = lock(&self.client).0.to_string().into();
         (Holder { class: ClientClass::EndUser, principal }, false)
+    }
+
+    /// A digest of the unchecked credentials, which is the same for all clients that have not shown any yet.
+    pub(super) fn credentials(&self) -> u64 {
+        if self.credentials.get().is_none() && matches!(self.first_bytes, FirstBytes::Plain(_)) {
+            let _is_closed = self.with(|stream| {
+                self.record_credentials(platform::peek_socket(&*stream, &mut [0; PEEKED_BYTES]));
+                Ok(())
+            });
+        }
+        self.credentials.get().copied().unwrap_or(0)
+    }
+
+    fn record_credentials(&self, input: &[u8]) {
+        if let (FirstBytes::Plain(find), None) = (self.first_bytes, self.credentials.get())
+            && let shown @ [_, ..] = find(input.get(..PEEKED_BYTES).unwrap_or(input))
+        {
+            let mut hasher = DefaultHasher::new();
+            hasher.write(shown);
+            self.credentials.get_or_init(|| hasher.finish());
+        }
     }
 
     /// Whether the node has refused the client, and only delays its answer or the end of the connection.
@@ -142,6 +169,7 @@ impl MeteredStream {
         memory: &Arc<SocketMemory>,
         stream: TcpStream,
         address: IpAddr,
+        first_bytes: FirstBytes,
     ) -> Self {
         let cookie = platform::socket_cookie(&stream);
         let socket = Arc::new(Socket {
@@ -151,6 +179,8 @@ impl MeteredStream {
             is_leaving: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             login_bytes: AtomicU64::new(0),
+            first_bytes,
+            credentials: OnceLock::new(),
         });
         lock(&memory.by_cookie).extend(cookie.map(|cookie| (cookie, Arc::clone(&socket))));
         Self {
@@ -174,6 +204,10 @@ impl MeteredStream {
 
     pub(in crate::tcp) fn unread_bytes(&self) -> u64 {
         self.configure(|it| Ok(platform::unread_bytes(it))).unwrap_or(0)
+    }
+
+    pub(in crate::tcp) fn credentials(&self) -> u64 {
+        self.socket.credentials()
     }
 
     /// Makes the runtime of the calling task wake the stream's readers and writers.
@@ -200,11 +234,12 @@ impl MeteredStream {
         self.configure(ready).map_or(true, |ready| ready.is_some_and(|it| it.is_read_closed()))
     }
 
-    fn count_for_login(&mut self, bytes: usize) {
+    fn count_for_login(&mut self, input: &[u8]) {
         self.is_known = self.socket.account().is_some();
         if !self.is_known {
             let before = self.socket.login_bytes.load(Ordering::Relaxed);
-            let after = (before.max(LOGIN_BYTES_MIN) + bytes as u64).min(LOGIN_BYTES_MAX);
+            let after = (before.max(LOGIN_BYTES_MIN) + input.len() as u64).min(LOGIN_BYTES_MAX);
+            self.socket.record_credentials(input);
             self.socket.login_bytes.store(after, Ordering::Relaxed);
             if !self.is_large_login && after >= LOGIN_BYTES_MIN + LARGE_LOGIN_BYTES {
                 self.is_large_login = true;
@@ -315,7 +350,7 @@ impl AsyncRead for MeteredStream {
         let before = buffer.filled().len();
         let read = self.socket.poll(|stream| stream.poll_read(context, buffer));
         if !self.is_known {
-            self.count_for_login(buffer.filled().len() - before);
+            self.count_for_login(buffer.filled().get(before..).unwrap_or_default());
         }
         read
     }
@@ -373,7 +408,7 @@ mod tests {
         let client = client.connect(address).await.unwrap();
         let (stream, remote) = listener.accept().await.unwrap();
         stream.set_nodelay(true).unwrap();
-        (MeteredStream::new(memory, stream, remote.ip()), client, address)
+        (MeteredStream::new(memory, stream, remote.ip(), FirstBytes::Encrypted), client, address)
     }
 
     fn held_bytes(address: SocketAddr) -> u64 {

@@ -1,0 +1,112 @@
+//! Finds the senders of most of the recent large requests, before any credentials are checked. Pure.
+
+use std::hash::Hash;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use quorate_runtime::entropy::HashMap;
+
+/// All counts are halved after this time, or after this many requests.
+const HALF_LIFE: Duration = Duration::from_secs(1);
+const HALF_LIFE_REQUESTS: usize = 4_096;
+const EXCESS_MAX: i32 = 64;
+/// A busy sender has at least this many requests, and this part of the requests of the busiest one.
+const BUSY_MIN: u32 = 4;
+const BUSY_DIVISOR: u32 = 8;
+
+#[derive(Debug)]
+pub(super) struct Senders {
+    by_credentials: Counts<(IpAddr, u64)>,
+    by_address: Counts<IpAddr>,
+    /// How many more of the latest requests had rare credentials than busy ones, within [`EXCESS_MAX`].
+    rare_excess: i32,
+    requests: usize,
+    halved_at: Instant,
+}
+
+#[derive(Debug)]
+struct Counts<K> {
+    counts: HashMap<K, u32>,
+    highest: u32,
+}
+
+impl<K: Eq + Hash> Counts<K> {
+    fn new() -> Self {
+        Self { counts: HashMap::default(), highest: 0 }
+    }
+
+    /// Returns whether the sender is busy.
+    fn count(&mut self, sender: K) -> bool {
+        let count = self.counts.entry(sender).or_default();
+        *count += 1;
+        self.highest = self.highest.max(*count);
+        *count >= BUSY_MIN.max(self.highest / BUSY_DIVISOR)
+    }
+
+    fn halve(&mut self, times: u32) {
+        self.highest = self.highest.unbounded_shr(times);
+        self.counts.retain(|_, count| {
+            *count = count.unbounded_shr(times);
+            *count > 0
+        });
+    }
+}
+
+impl Senders {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            by_credentials: Counts::new(),
+            by_address: Counts::new(),
+            rare_excess: 0,
+            requests: 0,
+            halved_at: now,
+        }
+    }
+
+    /// Counts a request, and returns whether its sender is among the busiest.
+    pub(super) fn count(&mut self, address: IpAddr, credentials: u64, now: Instant) -> bool {
+        let lives = now.duration_since(self.halved_at).div_duration_f32(HALF_LIFE) as u32;
+        if lives > 0 || self.requests >= HALF_LIFE_REQUESTS {
+            self.by_credentials.halve(lives.max(1));
+            self.by_address.halve(lives.max(1));
+            (self.requests, self.halved_at) = (0, now);
+        }
+        self.requests += 1;
+        let is_busy = self.by_credentials.count((address, credentials));
+        let is_address_busy = self.by_address.count(address);
+        self.rare_excess += if is_busy { -1 } else { 1 };
+        self.rare_excess = self.rare_excess.clamp(-EXCESS_MAX, EXCESS_MAX);
+        // If most credentials are rare, they may be made up for each request.
+        is_busy || is_address_busy && self.rare_excess > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_runtime::clock::Clock;
+
+    /// Whether the crowd's last request, a neighbour and another address count as busy after a flood with so many credentials.
+    fn after_flood(credentials: u64) -> [bool; 3] {
+        let (now, [here, there]) = (Clock::system().now(), [1, 2].map(|it| [10, 0, 0, it].into()));
+        let mut senders = Senders::new(now);
+        let mut last = [false; 3];
+        for number in 0..20_000 {
+            last[0] = senders.count(here, number % credentials, now);
+            if number % 2_000 == 1_999 {
+                [last[1], last[2]] = [here, there].map(|it| senders.count(it, u64::MAX, now));
+            }
+        }
+        assert!(senders.by_credentials.counts.len() <= 2 * HALF_LIFE_REQUESTS);
+        assert!(!senders.count(here, 0, now + 20 * HALF_LIFE), "the flood is not forgotten");
+        last
+    }
+
+    #[test]
+    fn users_are_told_apart_unless_the_credentials_are_made_up() {
+        assert_eq!([1, 100, 500].map(after_flood), [[true, false, false]; 3]);
+        assert_eq!(after_flood(u64::MAX), [true, true, false]);
+    }
+}
