@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use tokio::time::Instant;
 
 use super::senders::Senders;
-use super::socket_memory::{LARGE_LOGIN_BYTES, Login, MeteredStream};
+use super::socket_memory::{LARGE_LOGIN_BYTES, Login, MeteredStream, RESERVED_BYTES};
 use crate::context::GatewayContext;
 
 /// The connections that are accepted during one round of the workers.
@@ -34,8 +34,9 @@ pub(super) struct Pace<'a> {
     accepted_max: usize,
     dequeued: usize,
     pending: Vec<(Instant, Login)>,
-    /// The input that has left the backlog since the listener last asked for a measurement.
+    /// The memory of the connections that were accepted since the listener last waited for a measurement.
     unmeasured_bytes: u64,
+    is_measuring: bool,
     round: Option<BoxFuture<'static, ()>>,
 }
 
@@ -50,6 +51,7 @@ impl<'a> Pace<'a> {
             dequeued: 0,
             pending: Vec::new(),
             unmeasured_bytes: 0,
+            is_measuring: false,
             round: None,
         }
     }
@@ -57,7 +59,8 @@ impl<'a> Pace<'a> {
     /// A full backlog would drop the connections of all addresses, so a long one is shortened without a pause.
     pub(super) fn may_accept(&self) -> bool {
         let is_long = || self.context.sockets.logins.has_long_backlog();
-        self.has_room() || self.accepted < 2 * ACCEPTED_MAX && is_long()
+        self.has_room()
+            || self.accepted < 2 * ACCEPTED_MAX && is_long() && !self.needs_measurement()
     }
 
     pub(super) fn may_dequeue(&self) -> bool {
@@ -65,7 +68,11 @@ impl<'a> Pace<'a> {
     }
 
     fn has_room(&self) -> bool {
-        self.accepted < self.accepted_max
+        self.accepted < self.accepted_max && !self.needs_measurement()
+    }
+
+    fn needs_measurement(&self) -> bool {
+        self.unmeasured_bytes >= self.context.sockets.logins.unmeasured_bytes_max()
     }
 
     /// Counts an accepted connection. Returns false if it must be closed, which happens only to a busy sender while the backlog is long.
@@ -75,7 +82,6 @@ impl<'a> Pace<'a> {
             return true;
         }
         let (bytes, now) = (stream.unread_bytes(), self.context.clock.now());
-        self.unmeasured_bytes += bytes;
         let is_paced = if bytes >= LARGE_LOGIN_BYTES {
             let is_busy = self.senders.count(address, stream.credentials(), now);
             if is_busy && !self.has_room() {
@@ -83,8 +89,10 @@ impl<'a> Pace<'a> {
             }
             true
         } else {
+            self.senders.count_small();
             self.has_room() && !self.is_encrypted && logins.is_high()
         };
+        self.unmeasured_bytes += bytes.max(RESERVED_BYTES);
         self.accepted += usize::from(is_paced);
         if is_paced && !self.is_encrypted {
             self.pending.push((now + PENDING_TIME, stream.login()));
@@ -98,15 +106,18 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Waits for the node if either count is at its limit, and otherwise never completes. Cancel-safe.
+    /// Waits for the node if a count is at its limit, and otherwise never completes. Cancel-safe.
     pub(super) async fn renew(&mut self) {
-        if self.has_room() && self.may_dequeue() {
+        if self.round.is_none() && self.has_room() && self.may_dequeue() {
             return std::future::pending().await;
         }
         if self.round.is_none() {
             self.round = Some(self.begin_round());
         }
         OptionFuture::from(self.round.as_mut()).await;
+        if self.is_measuring {
+            self.unmeasured_bytes = 0;
+        }
         self.accepted_max = if self.has_many_pending() {
             0
         } else if self.may_dequeue() || self.is_encrypted {
@@ -120,11 +131,8 @@ impl<'a> Pace<'a> {
 
     fn begin_round(&mut self) -> BoxFuture<'static, ()> {
         let GatewayContext { supervisor, sockets, .. } = self.context;
-        let is_due = self.unmeasured_bytes >= sockets.logins.unmeasured_bytes_max();
-        let measurement = is_due.then(|| {
-            self.unmeasured_bytes = 0;
-            sockets.next_measurement()
-        });
+        self.is_measuring = self.needs_measurement();
+        let measurement = self.is_measuring.then(|| sockets.next_measurement());
         let pause = (self.accepted_max == 0).then(|| tokio::time::sleep(PENDING_POLL_INTERVAL));
         let workers = supervisor.round_of_workers();
         Box::pin(async {

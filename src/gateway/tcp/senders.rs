@@ -22,6 +22,8 @@ pub(super) struct Senders {
     by_address: Counts<IpAddr>,
     /// How many more of the latest requests had rare credentials than busy ones, within [`EXCESS_MAX`].
     rare_excess: i32,
+    /// Positive while more than a quarter of the latest connections have begun with a large request.
+    large_excess: i32,
     requests: usize,
     halved_at: Instant,
 }
@@ -60,12 +62,17 @@ impl Senders {
             by_credentials: Counts::new(),
             by_address: Counts::new(),
             rare_excess: 0,
+            large_excess: 0,
             requests: 0,
             halved_at: now,
         }
     }
 
-    /// Counts a request, and returns whether its sender is among the busiest.
+    pub(super) fn count_small(&mut self) {
+        self.large_excess = (self.large_excess - 1).max(-EXCESS_MAX);
+    }
+
+    /// Counts a large request, and returns whether its sender is among the busiest. Nobody is while most connections are small.
     pub(super) fn count(&mut self, address: IpAddr, credentials: u64, now: Instant) -> bool {
         let lives = now.duration_since(self.halved_at).div_duration_f32(HALF_LIFE) as u32;
         if lives > 0 || self.requests >= HALF_LIFE_REQUESTS {
@@ -74,12 +81,13 @@ impl Senders {
             (self.requests, self.halved_at) = (0, now);
         }
         self.requests += 1;
+        self.large_excess = (self.large_excess + 3).min(EXCESS_MAX);
         let is_busy = self.by_credentials.count((address, credentials));
         let is_address_busy = self.by_address.count(address);
         self.rare_excess += if is_busy { -1 } else { 1 };
         self.rare_excess = self.rare_excess.clamp(-EXCESS_MAX, EXCESS_MAX);
         // If most credentials are rare, they may be made up for each request.
-        is_busy || is_address_busy && self.rare_excess > 0
+        self.large_excess > 0 && (is_busy || is_address_busy && self.rare_excess > 0)
     }
 }
 
@@ -102,6 +110,16 @@ mod tests {
         assert!(senders.by_credentials.counts.len() <= 2 * HALF_LIFE_REQUESTS);
         assert!(!senders.count(here, 0, now + 20 * HALF_LIFE), "the flood is not forgotten");
         last
+    }
+
+    #[test]
+    fn the_only_uploader_is_not_blamed_for_a_crowd_of_small_logins() {
+        let now = Clock::system().now();
+        let mut senders = Senders::new(now);
+        for _ in 0..100 {
+            (0..10).for_each(|_| senders.count_small());
+            assert!(!senders.count([10, 0, 0, 1].into(), 1, now));
+        }
     }
 
     #[test]

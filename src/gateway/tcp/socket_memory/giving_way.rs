@@ -37,8 +37,8 @@ pub(super) struct Holding {
     pub(super) holder: Holder,
     /// False until the client has logged in. The holder is its address then.
     pub(super) is_known: bool,
-    /// A digest of the credentials that a login has shown.
-    pub(super) credentials: u64,
+    /// A digest of the credentials that a login has shown. `None` if its client is silent.
+    pub(super) credentials: Option<u64>,
     pub(super) is_refused: bool,
     pub(super) bytes: u64,
     /// The number of the measurement since which the socket has held memory.
@@ -145,7 +145,7 @@ mod tests {
                 number: since << 32 | number,
                 holder: Holder { class, principal: format!("{name}{}", number % users).into() },
                 is_known: !name.starts_with("address"),
-                credentials: 0,
+                credentials: None,
                 is_refused: name.ends_with("refused"),
                 bytes,
                 since,
@@ -234,7 +234,7 @@ mod tests {
             number,
             holder: Holder { class: EndUser, principal: "address".into() },
             is_known: false,
-            credentials: if number == 1_500 { u64::MAX } else { number % 20 },
+            credentials: Some(if number == 1_500 { u64::MAX } else { number % 20 }),
             is_refused: false,
             bytes: WAITING,
             since: 0,

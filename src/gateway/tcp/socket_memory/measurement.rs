@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::stream::Socket;
-use super::{SocketMemory, lock};
+use super::{RESERVED_BYTES, SocketMemory, lock};
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::platform::{self, SocketUsage};
 
@@ -16,6 +16,8 @@ pub(super) struct Measurement {
     /// The sockets that can give way.
     pub(super) large: Vec<Large>,
     pub(super) covered_bytes: u64,
+    /// The memory that is reserved for logins, and not used yet.
+    pub(super) reserved_bytes: u64,
     /// The memory of closed sockets, which the node cannot free.
     pub(super) closed_bytes: u64,
     /// The connections that wait to be accepted, and their input. The kernel charges it to the node only after that.
@@ -32,6 +34,9 @@ pub(super) struct Large {
     pub(super) usage: SocketUsage,
     /// The estimated memory in the process that a disconnection would free.
     pub(super) process_bytes: u64,
+    pub(super) has_input: bool,
+    /// Both kinds of memory, or the reservation of a login.
+    pub(super) bytes: u64,
 }
 
 impl Measurement {
@@ -58,10 +63,20 @@ impl Measurement {
                 true => measurement.covered_bytes += usage.bytes(),
                 false => measurement.count(usage),
             }
+            let has_input = usage.input_bytes > 0;
             let usage =
                 if is_covered { SocketUsage { cookie, ..SocketUsage::default() } } else { usage };
-            if !socket.is_leaving() && usage.bytes() + process_bytes > 0 {
-                measurement.large.push(Large { socket: Arc::clone(socket), usage, process_bytes });
+            let least_bytes = if socket.is_known() { 0 } else { RESERVED_BYTES };
+            let bytes = least_bytes.max(usage.bytes() + process_bytes);
+            if !socket.is_leaving() && bytes > 0 {
+                measurement.reserved_bytes += bytes - usage.bytes() - process_bytes;
+                measurement.large.push(Large {
+                    socket: Arc::clone(socket),
+                    usage,
+                    process_bytes,
+                    has_input,
+                    bytes,
+                });
             }
         }
         for usage in found.into_values() {

@@ -24,8 +24,8 @@ use std::thread::Thread;
 
 use tokio::sync::oneshot;
 
-pub(super) use self::login_load::LARGE_LOGIN_BYTES;
 use self::login_load::LoginLoad;
+pub(super) use self::login_load::{LARGE_LOGIN_BYTES, RESERVED_BYTES};
 use self::output_credit::OutputCredit;
 pub(super) use self::stream::Login;
 pub use self::stream::MeteredStream;

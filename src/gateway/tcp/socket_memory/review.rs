@@ -42,6 +42,7 @@ struct Review {
     covered_bytes: u64,
     backlog_bytes: u64,
     backlog_max: usize,
+    reserved_bytes: u64,
     /// The measured output, and the position in all output at that time. `None` while the measurement fails.
     output: Option<(u64, u64)>,
     has_warned: bool,
@@ -62,6 +63,7 @@ pub(super) fn start(context: &GatewayContext) {
         since: HashMap::default(),
         covered_bytes: 0,
         backlog_bytes: 0,
+        reserved_bytes: 0,
         backlog_max: platform::backlog_max().unwrap_or(0),
         output: None,
         has_warned: false,
@@ -116,9 +118,11 @@ impl Review {
         }
         let used_bytes =
             self.schedule.estimate_bytes(reading).unwrap_or_else(|| self.memory.bytes());
-        self.memory
-            .logins
-            .set_free_bytes(reading.limit_bytes.saturating_sub(used_bytes + self.backlog_bytes));
+        self.memory.logins.set_free_bytes(
+            reading
+                .limit_bytes
+                .saturating_sub(used_bytes + self.backlog_bytes + self.reserved_bytes),
+        );
         metrics::socket_memory(self.memory.bytes(), reading.limit_bytes);
         let (now, pause) = (self.clock.now(), self.schedule.pause(reading));
         self.narrowing.restore_if_calm(&self.memory, now);
@@ -208,7 +212,8 @@ impl Review {
         self.measurements += 1;
         self.covered_bytes = measurement.covered_bytes;
         self.backlog_bytes = measurement.backlog_bytes;
-        let holding = |Large { socket, usage, process_bytes }: &Large| {
+        self.reserved_bytes = measurement.reserved_bytes;
+        let holding = |Large { socket, usage, has_input, bytes, .. }: &Large| {
             let (holder, is_known) = socket.holder();
             let since = self.since.get(&usage.cookie).copied().unwrap_or(self.measurements);
             Holding {
@@ -216,13 +221,9 @@ impl Review {
                 number: socket.number,
                 holder,
                 is_known,
-                credentials: if is_known || usage.input_bytes == 0 {
-                    0
-                } else {
-                    socket.credentials()
-                },
+                credentials: (!is_known).then(|| socket.credentials(*has_input)).flatten(),
                 is_refused: socket.is_refused(),
-                bytes: usage.bytes() + process_bytes,
+                bytes: *bytes,
                 since,
             }
         };

@@ -72,15 +72,19 @@ impl Socket {
         (Holder { class: ClientClass::EndUser, principal }, false)
     }
 
-    /// A digest of the unchecked credentials, which is the same for all clients that have not shown any yet.
-    pub(super) fn credentials(&self) -> u64 {
-        if self.credentials.get().is_none() && matches!(self.first_bytes, FirstBytes::Plain(_)) {
+    /// A digest of the unchecked credentials, which is the same for all clients that have not shown any. `None` while the client is silent.
+    pub(super) fn credentials(&self, has_input: bool) -> Option<u64> {
+        if has_input
+            && self.credentials.get().is_none()
+            && matches!(self.first_bytes, FirstBytes::Plain(_))
+        {
             let _is_closed = self.with(|stream| {
                 self.record_credentials(platform::peek_socket(&*stream, &mut [0; PEEKED_BYTES]));
                 Ok(())
             });
         }
-        self.credentials.get().copied().unwrap_or(0)
+        let has_sent = has_input || self.login_bytes.load(Ordering::Relaxed) > LOGIN_BYTES_MIN;
+        has_sent.then(|| self.credentials.get().copied().unwrap_or(0))
     }
 
     fn record_credentials(&self, input: &[u8]) {
@@ -96,6 +100,10 @@ impl Socket {
     /// Whether the node has refused the client, and only delays its answer or the end of the connection.
     pub(super) fn is_refused(&self) -> bool {
         lock(&self.client).1.as_ref().is_some_and(SocketAccount::is_refused)
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        self.account().is_some()
     }
 
     fn account(&self) -> Option<BufferAccount> {
@@ -159,7 +167,7 @@ pub(in crate::tcp) struct Login(Weak<Socket>);
 
 impl Login {
     pub(in crate::tcp) fn is_pending(&self) -> bool {
-        let is_pending = |it: Arc<Socket>| it.account().is_none() && !it.is_refused();
+        let is_pending = |it: Arc<Socket>| !it.is_known() && !it.is_refused();
         self.0.upgrade().is_some_and(is_pending)
     }
 }
@@ -207,7 +215,7 @@ impl MeteredStream {
     }
 
     pub(in crate::tcp) fn credentials(&self) -> u64 {
-        self.socket.credentials()
+        self.socket.credentials(true).unwrap_or(0)
     }
 
     /// Makes the runtime of the calling task wake the stream's readers and writers.
@@ -235,7 +243,7 @@ impl MeteredStream {
     }
 
     fn count_for_login(&mut self, input: &[u8]) {
-        self.is_known = self.socket.account().is_some();
+        self.is_known = self.socket.is_known();
         if !self.is_known {
             let before = self.socket.login_bytes.load(Ordering::Relaxed);
             let after = (before.max(LOGIN_BYTES_MIN) + input.len() as u64).min(LOGIN_BYTES_MAX);
