@@ -6,7 +6,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, OptionFuture};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture, join};
 use tokio::time::Instant;
 
 use super::senders::Senders;
@@ -36,7 +37,8 @@ pub(super) struct Pace<'a> {
     pending: Vec<(Instant, Login)>,
     /// The memory of the connections that were accepted since the listener last waited for a measurement.
     unmeasured_bytes: u64,
-    is_measuring: bool,
+    needs_measurement: bool,
+    measurement: Option<BoxFuture<'static, ()>>,
     round: Option<BoxFuture<'static, ()>>,
 }
 
@@ -51,16 +53,17 @@ impl<'a> Pace<'a> {
             dequeued: 0,
             pending: Vec::new(),
             unmeasured_bytes: 0,
-            is_measuring: false,
+            needs_measurement: false,
+            measurement: None,
             round: None,
         }
     }
 
-    /// A full backlog would drop the connections of all addresses, so a long one is shortened without a pause.
+    /// A full backlog would drop the connections of all addresses, so a long one is shortened without waiting for the workers.
     pub(super) fn may_accept(&self) -> bool {
         let is_long = || self.context.sockets.logins.has_long_backlog();
-        self.has_room()
-            || self.accepted < 2 * ACCEPTED_MAX && is_long() && !self.needs_measurement()
+        !self.needs_measurement
+            && (self.has_room() || self.accepted < 2 * ACCEPTED_MAX && is_long())
     }
 
     pub(super) fn may_dequeue(&self) -> bool {
@@ -68,11 +71,7 @@ impl<'a> Pace<'a> {
     }
 
     fn has_room(&self) -> bool {
-        self.accepted < self.accepted_max && !self.needs_measurement()
-    }
-
-    fn needs_measurement(&self) -> bool {
-        self.unmeasured_bytes >= self.context.sockets.logins.unmeasured_bytes_max()
+        self.accepted < self.accepted_max
     }
 
     /// Counts an accepted connection. Returns false if it must be closed, which happens only to a busy sender while the backlog is long.
@@ -93,6 +92,7 @@ impl<'a> Pace<'a> {
             self.has_room() && !self.is_encrypted && logins.is_high()
         };
         self.unmeasured_bytes += bytes.max(RESERVED_BYTES);
+        self.needs_measurement = self.unmeasured_bytes >= logins.unmeasured_bytes_max();
         self.accepted += usize::from(is_paced);
         if is_paced && !self.is_encrypted {
             self.pending.push((now + PENDING_TIME, stream.login()));
@@ -108,16 +108,20 @@ impl<'a> Pace<'a> {
 
     /// Waits for the node if a count is at its limit, and otherwise never completes. Cancel-safe.
     pub(super) async fn renew(&mut self) {
-        if self.round.is_none() && self.has_room() && self.may_dequeue() {
+        let GatewayContext { supervisor, sockets, .. } = self.context;
+        if self.needs_measurement {
+            self.measurement.get_or_insert_with(|| Box::pin(sockets.next_measurement())).await;
+            (self.unmeasured_bytes, self.needs_measurement, self.measurement) = (0, false, None);
+            return;
+        }
+        if self.has_room() && self.may_dequeue() {
             return std::future::pending().await;
         }
-        if self.round.is_none() {
-            self.round = Some(self.begin_round());
-        }
-        OptionFuture::from(self.round.as_mut()).await;
-        if self.is_measuring {
-            self.unmeasured_bytes = 0;
-        }
+        let begin = || -> BoxFuture<'static, ()> {
+            let pause = (self.accepted_max == 0).then(|| tokio::time::sleep(PENDING_POLL_INTERVAL));
+            Box::pin(join(supervisor.round_of_workers(), OptionFuture::from(pause)).map(drop))
+        };
+        self.round.get_or_insert_with(begin).await;
         self.accepted_max = if self.has_many_pending() {
             0
         } else if self.may_dequeue() || self.is_encrypted {
@@ -127,17 +131,6 @@ impl<'a> Pace<'a> {
             1
         };
         (self.accepted, self.dequeued, self.round) = (0, 0, None);
-    }
-
-    fn begin_round(&mut self) -> BoxFuture<'static, ()> {
-        let GatewayContext { supervisor, sockets, .. } = self.context;
-        self.is_measuring = self.needs_measurement();
-        let measurement = self.is_measuring.then(|| sockets.next_measurement());
-        let pause = (self.accepted_max == 0).then(|| tokio::time::sleep(PENDING_POLL_INTERVAL));
-        let workers = supervisor.round_of_workers();
-        Box::pin(async {
-            tokio::join!(workers, OptionFuture::from(measurement), OptionFuture::from(pause));
-        })
     }
 
     fn has_many_pending(&mut self) -> bool {
