@@ -21,7 +21,7 @@ from crowds.transfers import PHASES
 
 QUICK_CHECKS = shares.CHECKS | rules.CHECKS | continuity.CHECKS | http2.CHECKS | floods.CHECKS
 QUICK_CHECKS |= sockets.CHECKS | upload_floods.CHECKS
-CHECKS = QUICK_CHECKS | growth.CHECKS | turns.CHECKS
+CHECKS = QUICK_CHECKS | growth.CHECKS | turns.CHECKS | upload_floods.FULL_CHECKS
 # This only ends a check that hangs. A debug build beside other tests needs over two minutes for some checks.
 CHECK_TIMEOUT_S = 360
 

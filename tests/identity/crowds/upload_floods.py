@@ -5,6 +5,7 @@ import selectors
 import socket
 import time
 from collections import Counter, deque
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -12,21 +13,28 @@ from crowds.nodes import Checks, Cluster
 from crowds.socket_queues import peak_mib_with_sockets
 from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES
 
-UPLOADERS, FLOOD_S, PAUSE_S = 2000, 12, 0.5
+# The larger crowd exceeds the usual backlog of a listener.
+UPLOADERS, MANY_UPLOADERS = 2000, 8000
+FLOOD_S, PAUSE_S = 12, 0.5
 VALUE = b"v" * 500_000
 NEIGHBOURS = ("ann", "bob", "backend")
 
 
-def flood(port: int, authorization: str, until: float) -> int:
+def connected(port: int, due: deque[float]) -> Iterator[socket.socket]:
+    while due and due[0] <= time.monotonic():
+        due.popleft()
+        yield socket.create_connection(("127.0.0.1", port))
+
+
+def flood(port: int, authorization: str, until: float, uploaders: int, connects_first: bool) -> int:
     """Returns the number of connections. Coroutines would be slower than the node, and no crowd would build up."""
     headers = [f"Host: 127.0.0.1:{port}", f"Authorization: {authorization}", f"Content-Length: {len(VALUE)}"]
     beginning = "\r\n".join(["PUT /v1/topics/crowd HTTP/1.1", *headers, "", ""]).encode() + VALUE[:UNFINISHED_BYTES]
-    due, count = deque([0.0] * UPLOADERS), 0
+    due, count = deque([0.0] * uploaders), 0
     with selectors.DefaultSelector() as waiting:
         while time.monotonic() < until:
-            while due and due[0] <= time.monotonic():
-                due.popleft()
-                link = socket.create_connection(("127.0.0.1", port))
+            links = connected(port, due)
+            for link in list(links) if connects_first else links:
                 link.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
                 with suppress(OSError):
                     link.send(beginning, socket.MSG_DONTWAIT)
@@ -50,7 +58,9 @@ def upload(cluster: Cluster, name: str, until: float) -> Counter[str]:
     return outcomes
 
 
-async def upload_flood(has_token: bool, cluster: Cluster) -> None:
+async def upload_flood(
+    cluster: Cluster, has_token: bool = True, uploaders: int = UPLOADERS, connects_first: bool = False
+) -> None:
     """Without a token, the crowd's requests wait for their refusal."""
     for name in (*NEIGHBOURS, "greedy"):
         assert cluster.request(name, "PUT", f"/v1/topics/{name}", b"first")[0] == 201
@@ -58,16 +68,21 @@ async def upload_flood(has_token: bool, cluster: Cluster) -> None:
     until = time.monotonic() + FLOOD_S
     with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
         connections, *neighbours = await asyncio.gather(
-            asyncio.to_thread(flood, cluster.port("web_listen", 0), authorization, until),
+            asyncio.to_thread(flood, cluster.port("web_listen", 0), authorization, until, uploaders, connects_first),
             *(asyncio.to_thread(upload, cluster, name, until) for name in NEIGHBOURS),
         )
     print(f"       {connections} connections have raised the node and its sockets to {peak.result():.0f} MiB.")
-    assert connections > UPLOADERS, "the crowd has not reconnected"
+    assert connections > uploaders, "the crowd has not reconnected"
     assert peak.result() < MEMORY_MIB
     assert all(set(outcomes) == {"200"} for outcomes in neighbours), neighbours
 
 
 CHECKS: Checks = {
-    "upload_flood": (partial(upload_flood, True), SETTINGS),
-    "refused_upload_flood": (partial(upload_flood, False), SETTINGS),
+    "upload_flood": (upload_flood, SETTINGS),
+    "refused_upload_flood": (partial(upload_flood, has_token=False), SETTINGS),
+}
+# A debug build is too slow for these.
+FULL_CHECKS: Checks = {
+    "large_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS), SETTINGS),
+    "prepared_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS, connects_first=True), SETTINGS),
 }
