@@ -27,6 +27,8 @@ const MARGIN_BYTES_MIN: u64 = 24 * 1024 * 1024;
 const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The sockets may take this much of a whole margin while clients learn why they are disconnected.
 const TOLERATED_BYTES: u64 = 16 * 1024 * 1024;
+/// The longest time for which a known client keeps the narrow buffer of its login.
+const RESTORING_PAUSE: Duration = Duration::from_millis(50);
 
 struct Review {
     memory: Arc<SocketMemory>,
@@ -92,6 +94,7 @@ impl Review {
     /// Returns the time until the next step.
     fn step(&mut self) -> Duration {
         let (mut written, mut reading) = (self.memory.output.written(), self.read());
+        self.prevent_burst(reading);
         if self.schedule.estimate_bytes(reading) > Some(reading.room_bytes + TOLERATED_BYTES) {
             self.departures.reset_all();
         }
@@ -126,7 +129,15 @@ impl Review {
         metrics::socket_memory(self.memory.bytes(), reading.limit_bytes);
         let (now, pause) = (self.clock.now(), self.schedule.pause(reading));
         self.narrowing.restore_if_calm(&self.memory, now);
+        let pause =
+            if self.narrowing.restore_logins() { pause.min(RESTORING_PAUSE) } else { pause };
         self.departures.tidy(now).map_or(pause, |due| due.min(pause))
+    }
+
+    fn prevent_burst(&mut self, reading: Reading) {
+        if self.schedule.logins_may_burst(reading) {
+            self.narrowing.narrow_logins(&self.memory);
+        }
     }
 
     fn read(&self) -> Reading {
@@ -136,6 +147,7 @@ impl Review {
             taken_bytes,
             room_bytes: pressure::usable_bytes(self.total_bytes).saturating_sub(taken_bytes),
             limit_bytes: self.limit_beside(taken_bytes, LIMIT_BYTES_LOW),
+            reserved_bytes: self.reserved_bytes,
         }
     }
 
@@ -182,6 +194,7 @@ impl Review {
         let backlog_growth = measurement.backlog_bytes.saturating_sub(self.backlog_bytes);
         let (holdings, now) = (self.take_on(measurement), self.clock.now());
         let Measurement { large, closed_bytes, bytes, .. } = measurement;
+        self.prevent_burst(self.read());
         // The measurement has missed a part of the input that arrived during it, and as much arrives during the next one.
         let arrived = platform::machine_socket_bytes().zip(base.machine_bytes);
         let coming_bytes =

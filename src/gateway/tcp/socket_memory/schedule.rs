@@ -31,6 +31,8 @@ pub(super) struct Reading {
     /// The memory that the process leaves, which can be less than the limit.
     pub(super) room_bytes: u64,
     pub(super) limit_bytes: u64,
+    /// The memory that logins had reserved and not used at the last measurement.
+    pub(super) reserved_bytes: u64,
 }
 
 /// The last measurement.
@@ -63,8 +65,17 @@ impl Schedule {
         reading.machine_bytes.unwrap_or(0).saturating_sub(lowest)
     }
 
+    /// Whether the sockets grow fast, while a crowd of logins could take more than the free memory with their default buffers.
+    pub(super) fn logins_may_burst(&self, reading: Reading) -> bool {
+        let free_bytes =
+            reading.limit_bytes.saturating_sub(self.estimate_bytes(reading).unwrap_or(0));
+        self.growth_bytes(reading) >= NEGLIGIBLE_BYTES
+            && reading.reserved_bytes >= NEGLIGIBLE_BYTES.max(free_bytes / 4)
+    }
+
     pub(super) fn step(&mut self, reading: Reading, needs_output: bool, now: Instant) -> Step {
-        let Reading { machine_bytes, taken_bytes, room_bytes, limit_bytes } = reading;
+        let Reading { machine_bytes, taken_bytes, room_bytes, limit_bytes, reserved_bytes } =
+            reading;
         let estimate = self.estimate_bytes(reading).unwrap_or(u64::MAX);
         let grows = self.growth_bytes(reading) >= GROWTH_BYTES_MIN;
         let Some(last) = &mut self.0 else { return Step::Measure };
@@ -76,7 +87,7 @@ impl Schedule {
             Duration::ZERO
         } else if process_presses || estimate > limit_bytes || grows && estimate > limit_bytes / 2 {
             last.cpu_time * 3
-        } else if machine_bytes.is_some_and(|bytes| bytes < NEGLIGIBLE_BYTES) {
+        } else if machine_bytes.is_some_and(|bytes| bytes + reserved_bytes < NEGLIGIBLE_BYTES) {
             last.bytes = 0;
             return Step::Forget;
         } else if needs_output {
@@ -90,7 +101,8 @@ impl Schedule {
     /// The time until the next [`Self::step`].
     pub(super) fn pause(&self, reading: Reading) -> Duration {
         let bytes = self.estimate_bytes(reading).or_else(|| self.0.map(|it| it.bytes)).unwrap_or(0);
-        let ms = reading.limit_bytes.saturating_sub(bytes) / 2 / BYTES_PER_MS;
+        let ms =
+            reading.limit_bytes.saturating_sub(bytes + reading.reserved_bytes) / 2 / BYTES_PER_MS;
         Duration::from_millis(ms.clamp(PAUSE_MS_MIN, PAUSE_MS_MAX))
     }
 }
@@ -109,6 +121,7 @@ mod tests {
             taken_bytes: taken * MIB,
             room_bytes: (100 - taken) * MIB,
             limit_bytes: 100 * MIB,
+            reserved_bytes: 0,
         };
         let (ended, cpu_time) = (Clock::system().now(), Duration::from_millis(20));
         let base = reading(first_mib, 0);
@@ -125,6 +138,22 @@ mod tests {
         assert_eq!(steps(900, [(920, 0, 100), (800, 0, 1_900)]), [Step::Wait; 2]);
         assert_eq!(steps(900, [(800, 0, 100), (860, 0, 200)]), [Step::Wait, Step::Measure]);
         assert_eq!(steps(900, [(900, 0, 2_000), (1, 0, 2_100)]), [Step::Measure, Step::Forget]);
+    }
+
+    #[test]
+    fn logins_are_narrowed_only_if_many_of_them_meet_a_burst() {
+        let may_burst = |(machine, reserved): (u64, u64)| {
+            Schedule::default().logins_may_burst(Reading {
+                machine_bytes: Some(machine * MIB),
+                limit_bytes: 100 * MIB,
+                reserved_bytes: reserved * MIB,
+                ..Reading::default()
+            })
+        };
+        assert_eq!(
+            [(1, 90), (99, 1), (10, 10), (10, 30)].map(may_burst),
+            [false, false, false, true]
+        );
     }
 
     #[test]
