@@ -10,6 +10,7 @@ use quorate_runtime::platform::{self, SocketUsage};
 
 /// The buffers of a socket up to this size are part of the estimate for its connection.
 const COVERED_BYTES: u64 = 8 * 1024;
+const WATCHED_EVERY: usize = 512;
 
 #[derive(Debug, Default)]
 pub(super) struct Measurement {
@@ -40,11 +41,17 @@ pub(super) struct Large {
 }
 
 impl Measurement {
-    pub(super) fn take(memory: &SocketMemory) -> io::Result<Self> {
+    /// Calls `watch` now and then, because a burst can begin during a long measurement.
+    pub(super) fn take(memory: &SocketMemory, mut watch: impl FnMut()) -> io::Result<Self> {
         let (mut measurement, mut found) = (Self::default(), HashMap::default());
         let listeners = lock(&memory.listeners).clone();
+        let mut listed = 0_usize;
         for listener in listeners {
             platform::socket_usage(listener, |usage| {
+                listed += 1;
+                if listed.is_multiple_of(WATCHED_EVERY) {
+                    watch();
+                }
                 if usage.is_in_backlog {
                     measurement.backlog += 1;
                     measurement.backlog_bytes += usage.bytes();
@@ -52,6 +59,7 @@ impl Measurement {
                     found.insert(usage.cookie, usage);
                 }
             })?;
+            watch();
         }
         for (&cookie, socket) in &*lock(&memory.by_cookie) {
             let usage = found

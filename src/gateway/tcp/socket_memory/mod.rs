@@ -7,6 +7,7 @@
 //! Some memory in the process belongs to no pool: connections that have not logged in, and the buffers of libraries for TLS, HTTP
 //! and WebSocket. It counts here too, but only to choose who gives way when the measured memory is full.
 
+mod brake;
 mod departures;
 mod giving_way;
 mod login_load;
@@ -32,6 +33,9 @@ pub use self::stream::MeteredStream;
 use self::stream::Socket;
 use crate::context::GatewayContext;
 use quorate_runtime::entropy::HashMap;
+
+/// The size with which a receive buffer begins.
+const DEFAULT_INPUT_BYTES: u64 = 128 * 1024;
 
 /// The TCP sockets of one node's clients.
 #[derive(Debug, Default)]

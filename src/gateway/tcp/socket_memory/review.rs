@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::brake::Brake;
 use super::departures::Departures;
 use super::giving_way::{self, Holding};
 use super::measurement::{Large, Measurement};
@@ -27,8 +28,8 @@ const MARGIN_BYTES_MIN: u64 = 24 * 1024 * 1024;
 const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The sockets may take this much of a whole margin while clients learn why they are disconnected.
 const TOLERATED_BYTES: u64 = 16 * 1024 * 1024;
-/// The longest time for which a known client keeps the narrow buffer of its login.
-const RESTORING_PAUSE: Duration = Duration::from_millis(50);
+/// The time between two steps in which the brake is released.
+const RELEASING_PAUSE: Duration = Duration::from_millis(20);
 
 struct Review {
     memory: Arc<SocketMemory>,
@@ -37,6 +38,7 @@ struct Review {
     total_bytes: u64,
     schedule: Schedule,
     narrowing: Narrowing,
+    brake: Brake,
     departures: Departures,
     measurements: u64,
     /// The first measurement that has found each of the present holdings.
@@ -60,6 +62,7 @@ pub(super) fn start(context: &GatewayContext) {
         total_bytes: plan.total_bytes.max(plan.needed_bytes(limits)),
         schedule: Schedule::default(),
         narrowing: Narrowing::default(),
+        brake: Brake::default(),
         departures: Departures::default(),
         measurements: 0,
         since: HashMap::default(),
@@ -94,7 +97,7 @@ impl Review {
     /// Returns the time until the next step.
     fn step(&mut self) -> Duration {
         let (mut written, mut reading) = (self.memory.output.written(), self.read());
-        self.prevent_burst(reading);
+        self.brake.apply_in_burst(&self.memory, &self.schedule, reading);
         if self.schedule.estimate_bytes(reading) > Some(reading.room_bytes + TOLERATED_BYTES) {
             self.departures.reset_all();
         }
@@ -129,15 +132,11 @@ impl Review {
         metrics::socket_memory(self.memory.bytes(), reading.limit_bytes);
         let (now, pause) = (self.clock.now(), self.schedule.pause(reading));
         self.narrowing.restore_if_calm(&self.memory, now);
-        let pause =
-            if self.narrowing.restore_logins() { pause.min(RESTORING_PAUSE) } else { pause };
-        self.departures.tidy(now).map_or(pause, |due| due.min(pause))
-    }
-
-    fn prevent_burst(&mut self, reading: Reading) {
-        if self.schedule.logins_may_burst(reading) {
-            self.narrowing.narrow_logins(&self.memory);
+        if !self.brake.apply_in_burst(&self.memory, &self.schedule, reading) {
+            self.brake.release(reading.limit_bytes.saturating_sub(used_bytes));
         }
+        let pause = if self.brake.is_applied() { pause.min(RELEASING_PAUSE) } else { pause };
+        self.departures.tidy(now).map_or(pause, |due| due.min(pause))
     }
 
     fn read(&self) -> Reading {
@@ -173,7 +172,12 @@ impl Review {
 
     fn measure(&mut self, written: u64, base: Reading) {
         let began = clock::thread_cpu_time();
-        let measured = Measurement::take(&self.memory);
+        let mut watch = || {
+            let reading = Reading { machine_bytes: platform::machine_socket_bytes(), ..base };
+            self.brake.apply_in_burst(&self.memory, &self.schedule, reading);
+        };
+        let measured = Measurement::take(&self.memory, &mut watch);
+        watch();
         let cpu_time = clock::thread_cpu_time().saturating_sub(began);
         self.output = measured.as_ref().ok().map(|it| (it.output_bytes, written));
         let has_refused = match measured {
@@ -194,7 +198,6 @@ impl Review {
         let backlog_growth = measurement.backlog_bytes.saturating_sub(self.backlog_bytes);
         let (holdings, now) = (self.take_on(measurement), self.clock.now());
         let Measurement { large, closed_bytes, bytes, .. } = measurement;
-        self.prevent_burst(self.read());
         // The measurement has missed a part of the input that arrived during it, and as much arrives during the next one.
         let arrived = platform::machine_socket_bytes().zip(base.machine_bytes);
         let coming_bytes =
@@ -223,6 +226,7 @@ impl Review {
     /// Publishes the figures, and returns the holdings.
     fn take_on(&mut self, measurement: &Measurement) -> Vec<Holding> {
         self.measurements += 1;
+        self.brake.record(&measurement.large);
         self.covered_bytes = measurement.covered_bytes;
         self.backlog_bytes = measurement.backlog_bytes;
         self.reserved_bytes = measurement.reserved_bytes;

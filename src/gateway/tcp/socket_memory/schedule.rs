@@ -9,7 +9,7 @@ const NEGLIGIBLE_BYTES: u64 = 8 * 1024 * 1024;
 /// Less growth since the last measurement is no burst.
 const GROWTH_BYTES_MIN: u64 = 2 * 1024 * 1024;
 /// The sockets fill at most half of their room between two steps, unless they grow faster than this.
-const BYTES_PER_MS: u64 = 1024 * 1024;
+const BYTES_PER_MS: u64 = 2 * 1024 * 1024;
 const PAUSE_MS_MIN: u64 = 5;
 const PAUSE_MS_MAX: u64 = 1_000;
 
@@ -63,6 +63,14 @@ impl Schedule {
     fn growth_bytes(&self, reading: Reading) -> u64 {
         let lowest = self.0.and_then(|it| it.base.machine_bytes).unwrap_or(0);
         reading.machine_bytes.unwrap_or(0).saturating_sub(lowest)
+    }
+
+    /// Whether the sockets grow fast beyond half of the limit, and `idle_bytes` more would take the margin too.
+    pub(super) fn is_burst(&self, reading: Reading, idle_bytes: u64) -> bool {
+        let bytes = self.estimate_bytes(reading).unwrap_or(0);
+        self.growth_bytes(reading) >= 2 * NEGLIGIBLE_BYTES
+            && bytes > reading.limit_bytes / 2
+            && bytes + idle_bytes > reading.limit_bytes + 2 * NEGLIGIBLE_BYTES
     }
 
     /// Whether the sockets grow fast, while a crowd of logins could take more than the free memory with their default buffers.
@@ -127,7 +135,7 @@ mod tests {
         let base = reading(first_mib, 0);
         let mut schedule =
             Schedule(Some(Measured { bytes: 0, ended, cpu_time, has_refused: false, base }));
-        assert_eq!(schedule.pause(base), Duration::from_millis(50));
+        assert_eq!(schedule.pause(base), Duration::from_millis(25));
         readings.map(|(machine, taken, ms)| {
             schedule.step(reading(machine, taken), false, ended + Duration::from_millis(ms))
         })
@@ -138,6 +146,16 @@ mod tests {
         assert_eq!(steps(900, [(920, 0, 100), (800, 0, 1_900)]), [Step::Wait; 2]);
         assert_eq!(steps(900, [(800, 0, 100), (860, 0, 200)]), [Step::Wait, Step::Measure]);
         assert_eq!(steps(900, [(900, 0, 2_000), (1, 0, 2_100)]), [Step::Measure, Step::Forget]);
+    }
+
+    #[test]
+    fn a_burst_needs_fast_growth_and_enough_idle_connections() {
+        let is_burst = |(machine, idle): (u64, u64)| {
+            let machine_bytes = Some(machine * MIB);
+            let reading = Reading { machine_bytes, limit_bytes: 100 * MIB, ..Reading::default() };
+            Schedule::default().is_burst(reading, idle * MIB)
+        };
+        assert_eq!([(40, 900), (60, 10), (60, 100)].map(is_burst), [false, false, true]);
     }
 
     #[test]

@@ -33,6 +33,8 @@ const LOGIN_BYTES_MIN: u64 = 16 * 1024;
 const LOGIN_BYTES_MAX: u64 = 256 * 1024;
 /// The part of a request in which its credentials are looked for.
 const PEEKED_BYTES: usize = 4 * 1024;
+/// A restored receive buffer grows up to this size, as far as `net.core.rmem_max` allows.
+const INPUT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The estimated output that TLS or WebSocket has prepared while the socket takes no more.
 const BLOCKED_BYTES: u64 = 16 * 1024;
 
@@ -47,6 +49,8 @@ pub struct MeteredStream {
     unspent_bytes: usize,
     is_known: bool,
     is_large_login: bool,
+    /// The input since a restored buffer last grew.
+    flowed_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -58,6 +62,8 @@ pub(super) struct Socket {
     is_leaving: AtomicBool,
     is_blocked: AtomicBool,
     login_bytes: AtomicU64,
+    /// The size of a restored receive buffer that may still grow, or zero.
+    growing_bytes: AtomicU64,
     first_bytes: FirstBytes,
     credentials: OnceLock<u64>,
 }
@@ -143,7 +149,21 @@ impl Socket {
         lock(&self.client).1.iter().for_each(SocketAccount::mark_reset);
     }
 
-    pub(super) fn set_input_bytes_max(&self, bytes: u64) {
+    pub(super) fn input_bytes_max(&self) -> Option<u64> {
+        self.with(|it| SockRef::from(&*it).recv_buffer_size()).ok().map(|bytes| bytes as u64)
+    }
+
+    pub(super) fn narrow_input(&self, bytes: u64) {
+        self.resize_input(bytes, 0);
+    }
+
+    /// The kernel never tunes a buffer again once its size was set, so the stream doubles it from now on as input flows.
+    pub(super) fn restore_input(&self, bytes: u64) {
+        self.resize_input(bytes, if bytes < INPUT_BYTES_MAX { bytes } else { 0 });
+    }
+
+    fn resize_input(&self, bytes: u64, growing_bytes: u64) {
+        self.growing_bytes.store(growing_bytes, Ordering::Relaxed);
         // The kernel doubles the size, to allow for its overhead.
         let _keeps_its_size =
             self.with(|it| SockRef::from(&*it).set_recv_buffer_size(bytes as usize / 2));
@@ -187,6 +207,7 @@ impl MeteredStream {
             is_leaving: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             login_bytes: AtomicU64::new(0),
+            growing_bytes: AtomicU64::new(0),
             first_bytes,
             credentials: OnceLock::new(),
         });
@@ -199,6 +220,7 @@ impl MeteredStream {
             unspent_bytes: 0,
             is_known: false,
             is_large_login: false,
+            flowed_bytes: 0,
         }
     }
 
@@ -255,6 +277,15 @@ impl MeteredStream {
             }
         } else if !self.is_large_login {
             self.memory.logins.count_login(false);
+        }
+    }
+
+    fn grow_input(&mut self, read_bytes: u64) {
+        let size = self.socket.growing_bytes.load(Ordering::Relaxed);
+        self.flowed_bytes = if size == 0 { 0 } else { self.flowed_bytes + read_bytes };
+        if self.flowed_bytes > 8 * size {
+            self.flowed_bytes = 0;
+            self.socket.restore_input(2 * size);
         }
     }
 
@@ -360,6 +391,7 @@ impl AsyncRead for MeteredStream {
         if !self.is_known {
             self.count_for_login(buffer.filled().get(before..).unwrap_or_default());
         }
+        self.grow_input((buffer.filled().len() - before) as u64);
         read
     }
 }
@@ -450,6 +482,21 @@ mod tests {
             let (mut stream, _client, _) = connected(&memory).await;
             let taken = stream.write(&vec![0; 1 << 20]).await.unwrap();
             assert!(expected.contains(&taken), "the kernel has taken {taken} bytes");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_narrowed_buffer_loses_no_input_and_grows_only_after_it_is_restored() {
+        let (mut stream, mut client, _) = connected(&Arc::default()).await;
+        let value: Vec<_> = (0..300_000_u32).map(|it| (it % 251) as u8).collect();
+        let mut received = vec![0; value.len()];
+        stream.socket.narrow_input(16 * 1024);
+        for expected_kib in [16, 32] {
+            let (sent, read) =
+                tokio::join!(client.write_all(&value), stream.read_exact(&mut received));
+            assert!(sent.is_ok() && read.is_ok() && received == value);
+            assert_eq!(stream.socket.input_bytes_max(), Some(expected_kib * 1024));
+            stream.socket.restore_input(16 * 1024);
         }
     }
 
