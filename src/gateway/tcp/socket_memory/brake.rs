@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use super::measurement::Large;
 use super::schedule::{Reading, Schedule};
-use super::stream::Socket;
+use super::socket::Socket;
 use super::{DEFAULT_INPUT_BYTES, RESERVED_BYTES, SocketMemory, lock};
 use quorate_runtime::entropy::HashMap;
 

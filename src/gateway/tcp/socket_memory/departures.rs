@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::stream::Socket;
+use super::socket::Socket;
 use super::{SocketMemory, lock};
 use quorate_domain::limits::Limit;
 use quorate_runtime::telemetry::event;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::stream::Socket;
+use super::socket::Socket;
 use super::{RESERVED_BYTES, SocketMemory, lock};
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::platform::{self, SocketUsage};

@@ -16,6 +16,7 @@ mod narrowing;
 mod output_credit;
 mod review;
 mod schedule;
+mod socket;
 mod stream;
 
 use std::net::SocketAddr;
@@ -28,9 +29,9 @@ use tokio::sync::oneshot;
 use self::login_load::LoginLoad;
 pub(super) use self::login_load::{LARGE_LOGIN_BYTES, RESERVED_BYTES};
 use self::output_credit::OutputCredit;
-pub(super) use self::stream::Login;
+pub(super) use self::socket::Login;
+use self::socket::Socket;
 pub use self::stream::MeteredStream;
-use self::stream::Socket;
 use crate::context::GatewayContext;
 use quorate_runtime::entropy::HashMap;
 
