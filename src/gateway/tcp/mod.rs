@@ -141,9 +141,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     name: &'static str,
     serve: impl Fn(MeteredStream, TcpClient) -> F,
 ) {
-    if let Ok(local) = listener.local_addr() {
-        socket_memory::watch(&context, local);
-    }
+    socket_memory::watch(&context, &listener);
     let mut stop = context.supervisor.stop_signal();
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
     let (mut queued, mut proxied) = (FuturesUnordered::new(), FuturesUnordered::new());

@@ -24,6 +24,14 @@ async def logged_in(clients: list[Mqtt]) -> list[Mqtt]:
     return clients
 
 
+def with_default_socket(client: Mqtt) -> Mqtt:
+    """The defaults of loopback allow much larger segments than a network does."""
+    client.link.socket.close()
+    client.link.socket = socket.socket()
+    client.link.socket.setblocking(False)
+    return client
+
+
 async def fill(cluster: Cluster, names: list[str]) -> list[Mqtt]:
     """The clients begin large uploads, and never finish them."""
     held = await logged_in([Mqtt(cluster, name) for name in names])
@@ -66,12 +74,7 @@ async def overflow(cluster: Cluster, names: list[str]) -> list[Mqtt]:
 
 async def stalled_subscribers(cluster: Cluster) -> None:
     """The node holds its output back, so nobody is disconnected."""
-    clients = [Mqtt(cluster, "backend") for _ in range(SUBSCRIBERS)]
-    for client in clients:
-        # With the defaults of loopback, the node's kernel takes large segments.
-        client.link.socket.close()
-        client.link.socket = socket.socket()
-        client.link.socket.setblocking(False)
+    clients = [with_default_socket(Mqtt(cluster, "backend")) for _ in range(SUBSCRIBERS)]
     await asyncio.gather(*(client.subscribe("firmware") for client in await logged_in(clients)))
     value = os.urandom(100_000).hex().encode()
     with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:

@@ -1,4 +1,4 @@
-"""A crowd keeps beginning uploads on new HTTP connections, and neighbours at its address upload meanwhile."""
+"""Crowds begin uploads as fast as one core can send them, and neighbours at their address upload meanwhile."""
 
 import asyncio
 import selectors
@@ -9,9 +9,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
-from crowds.nodes import Checks, Cluster
+import mqtt_packets as p
+
+from crowds.clients import Mqtt
+from crowds.nodes import MIB, Checks, Cluster
 from crowds.socket_queues import peak_mib_with_sockets
-from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES
+from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES, logged_in, with_default_socket
 
 # The larger crowd exceeds the usual backlog of a listener.
 UPLOADERS, MANY_UPLOADERS = 2000, 8000
@@ -77,12 +80,32 @@ async def upload_flood(
     assert all(set(outcomes) == {"200"} for outcomes in neighbours), neighbours
 
 
+async def connected_burst(cluster: Cluster) -> None:
+    """The crowd has logged in before. An idle neighbour keeps its connection, and can upload right after the burst."""
+    neighbour = await Mqtt(cluster, "ann").log_in()
+    crowd = await logged_in(
+        [with_default_socket(Mqtt(cluster, name)) for name in cluster.users(100) * (UPLOADERS // 100)]
+    )
+    beginning = p.publish("stalled", bytes(MIB), qos=1)[:UNFINISHED_BYTES]
+    for client in crowd:
+        client.link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
+    with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
+        for client in crowd:
+            client.link.socket.send(beginning)
+        await neighbour.publish("after", VALUE[:100_000])
+        await asyncio.sleep(5)
+    assert peak.result() < MEMORY_MIB, f"the node and its sockets have used {peak.result():.0f} MiB"
+    for client in crowd:
+        client.close()
+
+
 CHECKS: Checks = {
     "upload_flood": (upload_flood, SETTINGS),
     "refused_upload_flood": (partial(upload_flood, has_token=False), SETTINGS),
 }
 # A debug build is too slow for these.
 FULL_CHECKS: Checks = {
+    "connected_burst": (connected_burst, SETTINGS),
     "large_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS), SETTINGS),
     "prepared_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS, connects_first=True), SETTINGS),
 }

@@ -24,6 +24,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 
+use socket2::SockRef;
+use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use self::login_load::LoginLoad;
@@ -34,9 +36,14 @@ use self::socket::Socket;
 pub use self::stream::MeteredStream;
 use crate::context::GatewayContext;
 use quorate_runtime::entropy::HashMap;
+use quorate_runtime::memory::MemoryPlan;
 
 /// The size with which a receive buffer begins.
 const DEFAULT_INPUT_BYTES: u64 = 128 * 1024;
+/// A client sends ten segments at once, and even the smallest buffer takes them. With loopback or jumbo frames, a burst would
+/// exceed the margin of a small node, which therefore asks for the segment size of Ethernet.
+const SEGMENT_BYTES: u32 = 1_460;
+const SMALL_NODE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
 /// The TCP sockets of one node's clients.
 #[derive(Debug, Default)]
@@ -82,9 +89,13 @@ impl SocketMemory {
 }
 
 /// Measures the connections of a listener until the gateway stops.
-pub(super) fn watch(context: &GatewayContext, listener: SocketAddr) {
+pub(super) fn watch(context: &GatewayContext, listener: &TcpListener) {
+    let Ok(address) = listener.local_addr() else { return };
+    if MemoryPlan::of(&context.limits.configured).total_bytes < SMALL_NODE_BYTES {
+        let _keeps_its_size = SockRef::from(listener).set_tcp_mss(SEGMENT_BYTES);
+    }
     let mut listeners = lock(&context.sockets.listeners);
-    listeners.push(listener);
+    listeners.push(address);
     if listeners.len() == 1 && cfg!(target_os = "linux") {
         review::start(context);
     }
