@@ -146,6 +146,11 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
     let (mut queued, mut proxied) = (FuturesUnordered::new(), FuturesUnordered::new());
     let mut pace = Pace::new(&context, matches!(first_bytes, FirstBytes::Encrypted));
+    let own_network = |remote: SocketAddr| {
+        endpoint
+            .network(remote)
+            .filter(|_| !endpoint.trusted_proxies().sends_proxy_header(remote.ip()))
+    };
     let start = |stream: MeteredStream, remote: SocketAddr, permit: ConnectionPermit| {
         stream.belongs_to(remote.ip(), Some(permit.socket().clone()));
         let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
@@ -161,7 +166,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                     (MeteredStream::new(&context.sockets, stream, remote.ip(), first_bytes), remote)
                 };
                 match accepted.map(meter) {
-                    Ok((stream, remote)) if !pace.admits(&stream, remote.ip()) => {
+                    Ok((stream, remote)) if !pace.admits(&stream, own_network(remote)) => {
                         metrics::limit_exceeded(Limit::SocketBytes);
                         continue;
                     }

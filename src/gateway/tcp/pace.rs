@@ -22,6 +22,8 @@ const DEQUEUED_MAX: usize = 2 * ACCEPTED_MAX;
 /// [`PENDING_TIME`] at most.
 const PENDING_MAX: usize = 6 * ACCEPTED_MAX;
 const PENDING_TIME: Duration = Duration::from_millis(100);
+/// A connection that has sent no large request within this time does not count as pending.
+const SENDING_TIME: Duration = Duration::from_millis(10);
 const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The pace of one listener.
@@ -75,7 +77,9 @@ impl<'a> Pace<'a> {
     }
 
     /// Counts an accepted connection. Returns false if it must be closed, which happens only to a busy sender while the backlog is long.
-    pub(super) fn admits(&mut self, stream: &MeteredStream, address: IpAddr) -> bool {
+    ///
+    /// `address` is `None` for a proxy, whose clients are told apart only by their credentials.
+    pub(super) fn admits(&mut self, stream: &MeteredStream, address: Option<IpAddr>) -> bool {
         let logins = &self.context.sockets.logins;
         if !logins.is_tight() {
             return true;
@@ -91,11 +95,11 @@ impl<'a> Pace<'a> {
             self.senders.count_small();
             self.has_room() && !self.is_encrypted && logins.is_high()
         };
-        self.unmeasured_bytes += bytes.max(RESERVED_BYTES);
+        self.unmeasured_bytes += bytes.max(RESERVED_BYTES / 2);
         self.needs_measurement = self.unmeasured_bytes >= logins.unmeasured_bytes_max();
         self.accepted += usize::from(is_paced);
         if is_paced && !self.is_encrypted {
-            self.pending.push((now + PENDING_TIME, stream.login()));
+            self.pending.push((now, stream.login()));
         }
         true
     }
@@ -135,7 +139,13 @@ impl<'a> Pace<'a> {
 
     fn has_many_pending(&mut self) -> bool {
         let now = self.context.clock.now();
-        self.pending.retain(|(until, login)| now < *until && login.is_pending());
-        self.pending.len() >= PENDING_MAX
+        let mut large = 0;
+        self.pending.retain(|(since, login)| {
+            let Some(is_large) = login.is_large() else { return false };
+            let stays = now < *since + if is_large { PENDING_TIME } else { SENDING_TIME };
+            large += usize::from(stays && is_large);
+            stays
+        });
+        large >= PENDING_MAX
     }
 }

@@ -52,6 +52,16 @@ impl Peek for TcpStream {
     }
 }
 
+/// The input behind a header of version 2, whose empty lines would end the head of an HTTP request. Other input is unchanged.
+pub(super) fn after_binary_header(input: &[u8]) -> &[u8] {
+    match input.strip_prefix(BINARY_SIGNATURE) {
+        Some([_, _, high, low, rest @ ..]) => {
+            rest.get(usize::from(u16::from_be_bytes([*high, *low]))..).unwrap_or_default()
+        }
+        _ => input,
+    }
+}
+
 /// A complete header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Header {
@@ -309,5 +319,12 @@ mod tests {
             stream.read_to_string(&mut rest).await.unwrap();
             assert_eq!(rest, if expected.is_ok() { "rest" } else { "" });
         }
+    }
+
+    #[test]
+    fn only_a_binary_header_is_skipped() {
+        let input = [BINARY_SIGNATURE, b"\x21\x11\0\x02..PUT"].concat();
+        let inputs = [&input[..], &input[..FIXED_BYTES], b"PUT"];
+        assert_eq!(inputs.map(after_binary_header), [&b"PUT"[..], b"", b"PUT"]);
     }
 }

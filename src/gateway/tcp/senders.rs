@@ -18,7 +18,7 @@ const BUSY_DIVISOR: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Senders {
-    by_credentials: Counts<(IpAddr, u64)>,
+    by_credentials: Counts<(Option<IpAddr>, u64)>,
     by_address: Counts<IpAddr>,
     /// How many more of the latest requests had rare credentials than busy ones, within [`EXCESS_MAX`].
     rare_excess: i32,
@@ -73,7 +73,12 @@ impl Senders {
     }
 
     /// Counts a large request, and returns whether its sender is among the busiest. Nobody is while most connections are small.
-    pub(super) fn count(&mut self, address: IpAddr, credentials: u64, now: Instant) -> bool {
+    pub(super) fn count(
+        &mut self,
+        address: Option<IpAddr>,
+        credentials: u64,
+        now: Instant,
+    ) -> bool {
         let lives = now.duration_since(self.halved_at).div_duration_f32(HALF_LIFE) as u32;
         if lives > 0 || self.requests >= HALF_LIFE_REQUESTS {
             self.by_credentials.halve(lives.max(1));
@@ -83,7 +88,7 @@ impl Senders {
         self.requests += 1;
         self.large_excess = (self.large_excess + 3).min(EXCESS_MAX);
         let is_busy = self.by_credentials.count((address, credentials));
-        let is_address_busy = self.by_address.count(address);
+        let is_address_busy = address.is_some_and(|it| self.by_address.count(it));
         self.rare_excess += if is_busy { -1 } else { 1 };
         self.rare_excess = self.rare_excess.clamp(-EXCESS_MAX, EXCESS_MAX);
         // If most credentials are rare, they may be made up for each request.
@@ -98,7 +103,8 @@ mod tests {
 
     /// Whether the crowd's last request, a neighbour and another address count as busy after a flood with so many credentials.
     fn after_flood(credentials: u64) -> [bool; 3] {
-        let (now, [here, there]) = (Clock::system().now(), [1, 2].map(|it| [10, 0, 0, it].into()));
+        let (now, [here, there]) =
+            (Clock::system().now(), [1, 2].map(|it| Some([10, 0, 0, it].into())));
         let mut senders = Senders::new(now);
         let mut last = [false; 3];
         for number in 0..20_000 {
@@ -118,7 +124,7 @@ mod tests {
         let mut senders = Senders::new(now);
         for _ in 0..100 {
             (0..10).for_each(|_| senders.count_small());
-            assert!(!senders.count([10, 0, 0, 1].into(), 1, now));
+            assert!(!senders.count(None, 1, now));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd as _};
 
 use rustix::net::{
     AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType, ipproto,
@@ -11,6 +11,8 @@ use rustix::net::{
 
 use super::SocketUsage;
 
+/// Setting the size of a buffer stops the kernel's tuning, which this option resumes.
+const SO_BUF_LOCK: i32 = 72;
 const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: u32 = 72;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -46,6 +48,21 @@ pub fn unread_bytes(socket: impl AsFd) -> u64 {
 pub fn peek_socket(socket: impl AsFd, buffer: &mut [u8]) -> &[u8] {
     let peeked = rustix::net::recv(socket, &mut *buffer, RecvFlags::PEEK | RecvFlags::DONTWAIT);
     buffer.get(..peeked.map_or(0, |(length, _)| length)).unwrap_or_default()
+}
+
+/// Gives a receive buffer its former size back after it was made smaller.
+///
+/// # Errors
+/// If the system refuses. Before Linux 5.14, the buffer then keeps this size instead of growing with its input.
+pub fn restore_receive_buffer(socket: impl AsFd, bytes: u64) -> io::Result<()> {
+    let set =
+        |level, name, value: i32| uapi::setsockopt(socket.as_fd().as_raw_fd(), level, name, &value);
+    let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
+    // The kernel doubles the size, to allow for its overhead.
+    set(uapi::c::SOL_SOCKET, uapi::c::SO_RCVBUF, bytes / 2)?;
+    // The kernel may have fitted the largest window to the small buffer, and does not raise it with the size.
+    set(uapi::c::IPPROTO_TCP, uapi::c::TCP_WINDOW_CLAMP, bytes)?;
+    Ok(set(uapi::c::SOL_SOCKET, SO_BUF_LOCK, 0)?)
 }
 
 /// Resets a connection and frees its buffers, but keeps the file open.

@@ -62,6 +62,12 @@ pub fn socket_cookie(_socket: impl AsFd) -> Option<u64> {
     None
 }
 
+/// # Errors
+/// Always.
+pub fn restore_receive_buffer(_socket: impl AsFd, _bytes: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub fn peek_socket(_socket: impl AsFd, _buffer: &mut [u8]) -> &[u8] {
     &[]
 }

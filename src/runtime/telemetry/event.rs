@@ -370,7 +370,7 @@ events! {
     SOCKETS_UNMEASURED = "Q-315";
     /// The node has disconnected TCP clients to stay within its memory. The field `largest` names the principal that held the most,
     /// or an address whose clients had not logged in. The line appears at most every 10 s.
-    #[remedy = "Add memory, spread large uploads over time, or limit the connections of that user. See \
+    #[remedy = "Add memory, spread large uploads over time, or limit that user's MQTT and WebSocket connections. See \
         [Socket buffers](../operate/sizing.md#socket-buffers)."]
     SOCKETS_FULL = "Q-316";
 

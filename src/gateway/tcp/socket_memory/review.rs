@@ -28,7 +28,7 @@ const MARGIN_BYTES_MIN: u64 = 24 * 1024 * 1024;
 const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The sockets may take this much of a whole margin while clients learn why they are disconnected.
 const TOLERATED_BYTES: u64 = 16 * 1024 * 1024;
-/// The time between two steps in which the brake is released.
+/// The longest time for which a known client keeps the narrow buffer of its login.
 const RELEASING_PAUSE: Duration = Duration::from_millis(20);
 
 struct Review {
@@ -132,10 +132,7 @@ impl Review {
         metrics::socket_memory(self.memory.bytes(), reading.limit_bytes);
         let (now, pause) = (self.clock.now(), self.schedule.pause(reading));
         self.narrowing.restore_if_calm(&self.memory, now);
-        if !self.brake.apply_in_burst(&self.memory, &self.schedule, reading) {
-            self.brake.release(reading.limit_bytes.saturating_sub(used_bytes));
-        }
-        let pause = if self.brake.is_applied() { pause.min(RELEASING_PAUSE) } else { pause };
+        let pause = if self.brake.release() { pause.min(RELEASING_PAUSE) } else { pause };
         self.departures.tidy(now).map_or(pause, |due| due.min(pause))
     }
 
@@ -226,7 +223,6 @@ impl Review {
     /// Publishes the figures, and returns the holdings.
     fn take_on(&mut self, measurement: &Measurement) -> Vec<Holding> {
         self.measurements += 1;
-        self.brake.record(&measurement.large);
         self.covered_bytes = measurement.covered_bytes;
         self.backlog_bytes = measurement.backlog_bytes;
         self.reserved_bytes = measurement.reserved_bytes;

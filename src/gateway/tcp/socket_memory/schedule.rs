@@ -65,14 +65,6 @@ impl Schedule {
         reading.machine_bytes.unwrap_or(0).saturating_sub(lowest)
     }
 
-    /// Whether the sockets grow fast beyond half of the limit, and `idle_bytes` more would take the margin too.
-    pub(super) fn is_burst(&self, reading: Reading, idle_bytes: u64) -> bool {
-        let bytes = self.estimate_bytes(reading).unwrap_or(0);
-        self.growth_bytes(reading) >= 2 * NEGLIGIBLE_BYTES
-            && bytes > reading.limit_bytes / 2
-            && bytes + idle_bytes > reading.limit_bytes + 2 * NEGLIGIBLE_BYTES
-    }
-
     /// Whether the sockets grow fast, while a crowd of logins could take more than the free memory with their default buffers.
     pub(super) fn logins_may_burst(&self, reading: Reading) -> bool {
         let free_bytes =
@@ -146,16 +138,6 @@ mod tests {
         assert_eq!(steps(900, [(920, 0, 100), (800, 0, 1_900)]), [Step::Wait; 2]);
         assert_eq!(steps(900, [(800, 0, 100), (860, 0, 200)]), [Step::Wait, Step::Measure]);
         assert_eq!(steps(900, [(900, 0, 2_000), (1, 0, 2_100)]), [Step::Measure, Step::Forget]);
-    }
-
-    #[test]
-    fn a_burst_needs_fast_growth_and_enough_idle_connections() {
-        let is_burst = |(machine, idle): (u64, u64)| {
-            let machine_bytes = Some(machine * MIB);
-            let reading = Reading { machine_bytes, limit_bytes: 100 * MIB, ..Reading::default() };
-            Schedule::default().is_burst(reading, idle * MIB)
-        };
-        assert_eq!([(40, 900), (60, 10), (60, 100)].map(is_burst), [false, false, true]);
     }
 
     #[test]

@@ -5,14 +5,14 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Mutex, OnceLock, Weak};
 use std::task::Poll;
 
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-use super::lock;
-use crate::tcp::FirstBytes;
+use super::{LARGE_LOGIN_BYTES, lock};
+use crate::tcp::{FirstBytes, proxy_protocol};
 use quorate_domain::limits::{ClientClass, Exceeded};
 use quorate_runtime::memory::{BufferAccount, Holder, SocketAccount};
 use quorate_runtime::platform;
@@ -23,8 +23,6 @@ pub(super) const LOGIN_BYTES_MIN: u64 = 16 * 1024;
 pub(super) const LOGIN_BYTES_MAX: u64 = 256 * 1024;
 /// The part of a request in which its credentials are looked for.
 const PEEKED_BYTES: usize = 4 * 1024;
-/// A restored receive buffer grows up to this size, as far as `net.core.rmem_max` allows.
-const INPUT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The estimated output that TLS or WebSocket has prepared while the socket takes no more.
 const BLOCKED_BYTES: u64 = 16 * 1024;
 
@@ -37,8 +35,6 @@ pub(super) struct Socket {
     pub(super) is_leaving: AtomicBool,
     pub(super) is_blocked: AtomicBool,
     pub(super) login_bytes: AtomicU64,
-    /// The size of a restored receive buffer that may still grow, or zero.
-    pub(super) growing_bytes: AtomicU64,
     pub(super) first_bytes: FirstBytes,
     pub(super) credentials: OnceLock<u64>,
 }
@@ -70,7 +66,9 @@ impl Socket {
 
     pub(super) fn record_credentials(&self, input: &[u8]) {
         if let (FirstBytes::Plain(find), None) = (self.first_bytes, self.credentials.get())
-            && let shown @ [_, ..] = find(input.get(..PEEKED_BYTES).unwrap_or(input))
+            && let shown @ [_, ..] = find(proxy_protocol::after_binary_header(
+                input.get(..PEEKED_BYTES).unwrap_or(input),
+            ))
         {
             let mut hasher = DefaultHasher::new();
             hasher.write(shown);
@@ -124,21 +122,15 @@ impl Socket {
         lock(&self.client).1.iter().for_each(SocketAccount::mark_reset);
     }
 
-    pub(super) fn input_bytes_max(&self) -> Option<u64> {
-        self.with(|it| SockRef::from(&*it).recv_buffer_size()).ok().map(|bytes| bytes as u64)
+    pub(super) fn unread_bytes(&self) -> u64 {
+        self.with(|it| Ok(platform::unread_bytes(&*it))).unwrap_or(0)
+    }
+
+    pub(super) fn restore_input(&self, bytes: u64) {
+        let _keeps_its_size = self.with(|it| platform::restore_receive_buffer(&*it, bytes));
     }
 
     pub(super) fn narrow_input(&self, bytes: u64) {
-        self.resize_input(bytes, 0);
-    }
-
-    /// The kernel never tunes a buffer again once its size was set, so the stream doubles it from now on as input flows.
-    pub(super) fn restore_input(&self, bytes: u64) {
-        self.resize_input(bytes, if bytes < INPUT_BYTES_MAX { bytes } else { 0 });
-    }
-
-    fn resize_input(&self, bytes: u64, growing_bytes: u64) {
-        self.growing_bytes.store(growing_bytes, Ordering::Relaxed);
         // The kernel doubles the size, to allow for its overhead.
         let _keeps_its_size =
             self.with(|it| SockRef::from(&*it).set_recv_buffer_size(bytes as usize / 2));
@@ -164,8 +156,10 @@ impl Socket {
 pub(in crate::tcp) struct Login(pub(super) Weak<Socket>);
 
 impl Login {
-    pub(in crate::tcp) fn is_pending(&self) -> bool {
-        let is_pending = |it: Arc<Socket>| !it.is_known() && !it.is_refused();
-        self.0.upgrade().is_some_and(is_pending)
+    /// `None` once the client is known, refused or gone. Otherwise, whether it has sent a large request.
+    pub(in crate::tcp) fn is_large(&self) -> Option<bool> {
+        let socket = self.0.upgrade().filter(|it| !it.is_known() && !it.is_refused())?;
+        let read_bytes = socket.login_bytes.load(Ordering::Relaxed).saturating_sub(LOGIN_BYTES_MIN);
+        Some(read_bytes + socket.unread_bytes() >= LARGE_LOGIN_BYTES)
     }
 }

@@ -38,8 +38,6 @@ pub struct MeteredStream {
     unspent_bytes: usize,
     is_known: bool,
     is_large_login: bool,
-    /// The input since a restored buffer last grew.
-    flowed_bytes: u64,
 }
 
 impl MeteredStream {
@@ -57,7 +55,6 @@ impl MeteredStream {
             is_leaving: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             login_bytes: AtomicU64::new(0),
-            growing_bytes: AtomicU64::new(0),
             first_bytes,
             credentials: OnceLock::new(),
         });
@@ -70,7 +67,6 @@ impl MeteredStream {
             unspent_bytes: 0,
             is_known: false,
             is_large_login: false,
-            flowed_bytes: 0,
         }
     }
 
@@ -83,7 +79,7 @@ impl MeteredStream {
     }
 
     pub(in crate::tcp) fn unread_bytes(&self) -> u64 {
-        self.configure(|it| Ok(platform::unread_bytes(it))).unwrap_or(0)
+        self.socket.unread_bytes()
     }
 
     pub(in crate::tcp) fn credentials(&self) -> u64 {
@@ -127,15 +123,6 @@ impl MeteredStream {
             }
         } else if !self.is_large_login {
             self.memory.logins.count_login(false);
-        }
-    }
-
-    fn grow_input(&mut self, read_bytes: u64) {
-        let size = self.socket.growing_bytes.load(Ordering::Relaxed);
-        self.flowed_bytes = if size == 0 { 0 } else { self.flowed_bytes + read_bytes };
-        if self.flowed_bytes > 8 * size {
-            self.flowed_bytes = 0;
-            self.socket.restore_input(2 * size);
         }
     }
 
@@ -241,7 +228,6 @@ impl AsyncRead for MeteredStream {
         if !self.is_known {
             self.count_for_login(buffer.filled().get(before..).unwrap_or_default());
         }
-        self.grow_input((buffer.filled().len() - before) as u64);
         read
     }
 }
@@ -336,18 +322,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_narrowed_buffer_loses_no_input_and_grows_only_after_it_is_restored() {
+    async fn a_restored_buffer_loses_no_input_and_gets_its_window_back() {
         let (mut stream, mut client, _) = connected(&Arc::default()).await;
         let value: Vec<_> = (0..300_000_u32).map(|it| (it % 251) as u8).collect();
         let mut received = vec![0; value.len()];
         stream.socket.narrow_input(16 * 1024);
-        for expected_kib in [16, 32] {
+        for _ in 0..2 {
             let (sent, read) =
                 tokio::join!(client.write_all(&value), stream.read_exact(&mut received));
             assert!(sent.is_ok() && read.is_ok() && received == value);
-            assert_eq!(stream.socket.input_bytes_max(), Some(expected_kib * 1024));
-            stream.socket.restore_input(16 * 1024);
+            stream.socket.restore_input(128 * 1024);
         }
+        // The window of the narrow buffer would let the client send only once.
+        for _ in 0..4 {
+            client.write_all(&value[..12_000]).await.unwrap();
+        }
+        let arrived = async {
+            while stream.unread_bytes() < 48_000 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(10), arrived).await.expect("the window is narrow");
     }
 
     #[tokio::test]
