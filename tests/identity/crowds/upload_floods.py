@@ -70,9 +70,10 @@ async def upload_flood(
     authorization = cluster.authorization("greedy") if has_token else "Bearer expired"
     until = time.monotonic() + FLOOD_S
     with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
-        connections, *neighbours = await asyncio.gather(
-            asyncio.to_thread(flood, cluster.port("web_listen", 0), authorization, until, uploaders, connects_first),
-            *(asyncio.to_thread(upload, cluster, name, until) for name in NEIGHBOURS),
+        port = cluster.port("web_listen", 0)
+        connections, neighbours = await asyncio.gather(
+            asyncio.to_thread(flood, port, authorization, until, uploaders, connects_first),
+            asyncio.gather(*(asyncio.to_thread(upload, cluster, name, until) for name in NEIGHBOURS)),
         )
     print(f"       {connections} connections have raised the node and its sockets to {peak.result():.0f} MiB.")
     assert connections > uploaders, "the crowd has not reconnected"
