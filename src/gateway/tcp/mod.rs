@@ -119,7 +119,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 #[derive(Debug, Clone, Copy)]
 pub enum FirstBytes {
     Encrypted,
-    /// The function finds the unchecked credentials in them, by which the users of one address are told apart.
+    /// The function finds the unchecked credentials in them, by which the users of one address are distinguished.
     Plain(fn(&[u8]) -> &[u8]),
 }
 

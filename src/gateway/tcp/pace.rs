@@ -78,7 +78,7 @@ impl<'a> Pace<'a> {
 
     /// Counts an accepted connection. Returns false if it must be closed, which happens only to a busy sender while the backlog is long.
     ///
-    /// `address` is `None` for a proxy, whose clients are told apart only by their credentials.
+    /// `address` is `None` for a proxy, whose clients are distinguished only by their credentials.
     pub(super) fn admits(&mut self, stream: &MeteredStream, address: Option<IpAddr>) -> bool {
         let logins = &self.context.sockets.logins;
         if !logins.is_tight() {

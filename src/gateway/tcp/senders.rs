@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_told_apart_unless_the_credentials_are_made_up() {
+    fn users_are_distinguished_unless_the_credentials_are_made_up() {
         assert_eq!([1, 100, 500].map(after_flood), [[true, false, false]; 3]);
         assert_eq!(after_flood(u64::MAX), [true, true, false]);
     }
