@@ -69,7 +69,7 @@ pub(super) fn start(context: &GatewayContext) {
         covered_bytes: 0,
         backlog_bytes: 0,
         reserved_bytes: 0,
-        backlog_max: platform::backlog_max().unwrap_or(0),
+        backlog_max: platform::backlog_max().unwrap_or(usize::MAX),
         output: None,
         has_warned: false,
     };
