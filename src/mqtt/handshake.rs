@@ -98,20 +98,23 @@ pub(super) async fn open(
         }
         OpenRefused::new(ErrorCode::Malformed, text)
     };
-    let (first, body) = loop {
-        let packet = socket.packet(CONNECT_BYTES_MAX);
-        if let Some(packet) = packet.map_err(|it| broken(socket.next_byte(), it))? {
-            break packet;
+    let receiving = async {
+        loop {
+            let packet = socket.packet(CONNECT_BYTES_MAX);
+            if let Some(packet) = packet.map_err(|it| broken(socket.next_byte(), it))? {
+                break Ok(packet);
+            }
+            if socket.has_ended() {
+                // As the check of a load balancer does.
+                return Err(OpenRefused::new(
+                    ErrorCode::NotConnected,
+                    "the client closed the connection",
+                ));
+            }
+            tokio::time::timeout_at(deadline, socket.next(true)).await.map_err(|_| late())?;
         }
-        if socket.has_ended() {
-            // As the check of a load balancer does.
-            return Err(OpenRefused::new(
-                ErrorCode::NotConnected,
-                "the client closed the connection",
-            ));
-        }
-        tokio::time::timeout_at(deadline, socket.next(true)).await.map_err(|_| late())?;
     };
+    let (first, body) = context.await_client(Some(permit), Box::pin(receiving)).await?;
     let refuse = |socket: &mut Socket, version, reason: Reason, refusal: OpenRefused, bytes_max| {
         metrics::mqtt_refused(reason.0);
         ServerPacket::Refused(reason).put(&mut socket.output, version, &refusal.text, bytes_max);

@@ -124,8 +124,8 @@ async fn serve_tcp(
     let (stream, device): (Box<dyn Stream>, _) = match tls {
         None => (Box::new(stream), None),
         Some(acceptor) => {
-            let (remote, network) = (client.remote, client.permit.network());
-            match Box::pin(tcp::encrypt(&context, &acceptor, stream, remote, network)).await {
+            let (remote, permit) = (client.remote, &client.permit);
+            match Box::pin(tcp::encrypt(&context, &acceptor, stream, remote, permit)).await {
                 Some(stream) => {
                     let device = stream.get_ref().1.peer_certificates().and_then(DeviceChain::new);
                     (Box::new(stream), device)

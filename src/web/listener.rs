@@ -186,8 +186,8 @@ async fn serve(server: Arc<Server>, stream: tcp::MeteredStream, client: Client) 
         metrics::connection_accepted(EDGE);
         return Box::pin(server.http1(stream, client)).await;
     };
-    let network = client.connection.permit().network();
-    let Some(stream) = tcp::encrypt(gateway, acceptor, stream, client.remote, network).await else {
+    let permit = client.connection.permit();
+    let Some(stream) = tcp::encrypt(gateway, acceptor, stream, client.remote, &permit).await else {
         return;
     };
     metrics::connection_accepted(EDGE);
@@ -416,8 +416,11 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
     let mut connection = pin!(connection);
     let permit = client.permit();
     let mut reset = pin!(permit.socket().reset());
+    let first_request = Box::pin(client.first_request());
+    let mut first_request = Box::pin(gateway.await_client(Some(&permit), first_request)).fuse();
     let deadline = loop {
         tokio::select! {
+            () = &mut first_request => {}
             ended = connection.as_mut() => {
                 // A request that could not be read. Other errors are the network's.
                 if let Err(error) = ended

@@ -59,8 +59,9 @@ pub(crate) async fn open(
     let late = |text: &str| OpenRefused::new(ErrorCode::HelloTimeout, text);
     let stopping = || OpenRefused::new(ErrorCode::Draining, "the node is stopping");
     let mut stop = context.supervisor.stop_signal();
+    let first = Box::pin(tokio::time::timeout_at(deadline, first_message(connection)));
     let (mut stream, first) = tokio::select! {
-        first = tokio::time::timeout_at(deadline, first_message(connection)) => {
+        first = context.await_client(connection.permit(), first) => {
             first.unwrap_or_else(|_| Err(late("timed out waiting for the client's hello")))?
         }
         () = stop.stopped() => {

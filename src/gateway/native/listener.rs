@@ -64,7 +64,7 @@ async fn serve_stream(
     let accepting =
         tokio::time::timeout(context.limits.handshake_timeout, connection.accept_bytes());
     tokio::select! {
-        accepted = accepting => {
+        accepted = context.await_client(Some(permit), Box::pin(accepting)) => {
             if let (Ok(Some(stream)), Some(front)) = (accepted, context.stream_front.get()) {
                 let device = connection.client_certificate().and_then(ClientCertificate::into_device);
                 let mut gate = InputGate::default();

@@ -299,14 +299,13 @@ pub async fn register(
     Some(stream)
 }
 
-/// Runs the TLS handshake with the client at `remote`, whose limits count for `network`; `None` if it fails, or the gateway
-/// stops.
+/// Runs the TLS handshake with the client at `remote`; `None` if it fails, or the gateway stops.
 pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     context: &GatewayContext,
     acceptor: &TlsAcceptor,
     stream: S,
     remote: SocketAddr,
-    network: Option<IpAddr>,
+    permit: &ConnectionPermit,
 ) -> Option<TlsStream<S>> {
     let (mut stop, mut has_greeted) = (context.supervisor.stop_signal(), false);
     let handshake = async {
@@ -314,8 +313,9 @@ pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
         has_greeted = true;
         greeted.into_stream(Arc::clone(acceptor.config())).await
     };
+    let handshake = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake));
     let accepted = tokio::select! {
-        accepted = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)) => accepted,
+        accepted = Box::pin(context.await_client(Some(permit), handshake)) => accepted,
         () = stop.stopped() => return None,
     };
     let error = match accepted {
@@ -328,7 +328,7 @@ pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     };
     metrics::handshake_failed(EDGE);
     let now = context.clock.now();
-    context.credentials.refused_handshakes.log(remote, network, &error, has_greeted, now);
+    context.credentials.refused_handshakes.log(remote, permit.network(), &error, has_greeted, now);
     None
 }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio::time::Instant;
 
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
@@ -51,6 +51,7 @@ pub(super) struct ClientConnection {
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
     is_http2: AtomicBool,
+    first_request: SetOnce<()>,
     /// Counts it for the principal of its first request.
     slot: OnceLock<ConnectionSlot>,
     gives_way: Arc<Notify>,
@@ -74,6 +75,7 @@ impl ClientConnection {
             request_line: Arc::new(Semaphore::new(request_memory::LINE_BYTES)),
             reads_last: AtomicBool::new(false),
             is_http2: AtomicBool::new(false),
+            first_request: SetOnce::new(),
             slot: OnceLock::new(),
             gives_way: Arc::default(),
             retired: Notify::new(),
@@ -118,6 +120,12 @@ impl ClientConnection {
     /// until the next request: the answer may wait in the socket long after its last part was written.
     pub(super) fn begin_request(&self, reads_last: bool) {
         self.reads_last.store(reads_last, Ordering::Relaxed);
+        let _is_further = self.first_request.set(());
+    }
+
+    /// Completes when the head of the first request has arrived.
+    pub(super) async fn first_request(&self) {
+        self.first_request.wait().await;
     }
 
     /// What counts the connection towards the limits, for a front that puts another one on it.

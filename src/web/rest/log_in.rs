@@ -1,10 +1,12 @@
 //! Credentials for browsers: tickets, and the cookie of the console, which has a token.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::Extension;
+use axum::body::{Body, Bytes};
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse, Response};
@@ -12,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use crate::WebContext;
+use crate::client_stream::ClientConnection;
 use crate::credentials::ticket_users::TicketUser;
 use crate::credentials::tickets::{Content, TICKET_TIME};
 use crate::credentials::{credentials_of, ticket_quorum};
@@ -26,6 +29,7 @@ use quorate_domain::security::rights::Rights;
 use quorate_domain::security::script::Statement;
 use quorate_domain::security::store::SecurityStore;
 use quorate_domain::session::profile::EXPIRY_TIME;
+use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::credentials::authenticate::{Authenticated, authenticate, catch_up};
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
 use quorate_gateway::session::network_permits::login_key;
@@ -74,13 +78,12 @@ struct Ticket {
 pub(super) async fn ticket(
     State(context): State<Arc<WebContext>>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
+    Extension(connection): Extension<Arc<ClientConnection>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let gateway = &context.gateway;
-    let body =
-        whole(Upload::default(), gateway.limits.head_timeout, body, LOG_IN_BYTES_MAX).await?;
-    let body = body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))?;
+    let body = body_of_stranger(gateway, &connection, body).await?;
     // Some HTTP clients send `null` for a request without a body.
     let is_null = body.trim_ascii() == b"null";
     let mut user =
@@ -128,9 +131,22 @@ fn check_own_ticket(store: &SecurityStore, roles: &[String], is_null: bool) -> R
     Ok(())
 }
 
+/// Such a body is as short as a head, and its client is as unknown.
+async fn body_of_stranger(
+    gateway: &GatewayContext,
+    connection: &ClientConnection,
+    body: Body,
+) -> Result<Bytes, Problem> {
+    let reading =
+        pin!(whole(Upload::default(), gateway.limits.head_timeout, body, LOG_IN_BYTES_MAX));
+    let body = gateway.await_client(Some(&connection.permit()), reading).await?;
+    body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))
+}
+
 /// Sets the cookie of the console: a new token of the principal.
 pub(super) async fn log_in(
     State(context): State<Arc<WebContext>>,
+    Extension(connection): Extension<Arc<ClientConnection>>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
     body: Body,
 ) -> Result<Response, Problem> {
@@ -139,10 +155,7 @@ pub(super) async fn log_in(
         Problem::new(ErrorCode::Malformed, text)
     };
     let gateway = &context.gateway;
-    // It is as short as a head, and its client is as unknown.
-    let body =
-        whole(Upload::default(), gateway.limits.head_timeout, body, LOG_IN_BYTES_MAX).await?;
-    let body = body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))?;
+    let body = body_of_stranger(gateway, &connection, body).await?;
     let LogIn { principal, password } = serde_json::from_slice(&body).map_err(malformed)?;
     let client = context.client(remote);
     let credentials = Credentials::Password { principal, password };

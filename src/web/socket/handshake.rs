@@ -32,8 +32,10 @@ pub(super) async fn open(
     let deadline = context.clock.now() + context.limits.handshake_timeout;
     let stopping = || OpenRefused::new(ErrorCode::Draining, "the node is stopping");
     let mut stop = context.supervisor.stop_signal();
+    let connection = socket.connection().permit();
+    let first = Box::pin(tokio::time::timeout_at(deadline, first_line(socket)));
     let (hello, lines) = tokio::select! {
-        first = tokio::time::timeout_at(deadline, first_line(socket)) => first.unwrap_or_else(|_| {
+        first = context.await_client(Some(&connection), first) => first.unwrap_or_else(|_| {
             Err(OpenRefused::new(ErrorCode::HelloTimeout, "the client did not send a hello in time"))
         })?,
         () = stop.stopped() => return Err(stopping()),
@@ -46,7 +48,6 @@ pub(super) async fn open(
     // Taken only now, so that a client which sends nothing has none.
     let logins = context.logins_like(client, &hello);
     let turn = Box::pin(logins.take_in_turn(client, key, HELLO_PATIENCE));
-    let connection = socket.connection().permit();
     let Some(_permit) = context.await_login(Some(&connection), turn).await else {
         return Err(logins.refusal());
     };

@@ -22,6 +22,17 @@ GUESSES = 1_500
 # They are more than the 512 unauthenticated connections of one address.
 CLONES, CLONES_S = 600, 8
 POLLERS, POLL_S = 600, 2
+STALLED, ESTABLISHED = 1_000, 1
+STALLED_BEGINNINGS = [
+    ("mqtt_listen", b"\x10\x20"),
+    ("web_listen", b"GET /v1/topics/news HTTP/1.1\r\n"),
+    ("web_listen", b"POST /v1/tickets HTTP/1.1\r\nHost: HOST\r\nContent-Length: 9\r\n\r\n{"),
+    (
+        "web_listen",
+        b"GET /v1/ws HTTP/1.1\r\nHost: HOST\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
+        b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: quorate.json.1\r\n\r\n",
+    ),
+]
 # In a common queue, the neighbour would wait for most of the flood. A share does not depend on the machine's speed.
 WAITED_SHARE_MAX = 0.5
 
@@ -147,7 +158,23 @@ async def connection_burst(cluster: Cluster) -> None:
         await neighbour.log_in()
 
 
+async def stalled_logins(cluster: Cluster) -> None:
+    """The crowd stops in the middle of each step of a login. The neighbour does not wait until one of these has timed out."""
+    cluster.secret("ann")
+    for protocol, beginning in STALLED_BEGINNINGS:
+        address = ("127.0.0.1", cluster.port(protocol, 0))
+        with ExitStack() as crowd, closing(Mqtt(cluster, "ann")) as neighbour:
+            links = [crowd.enter_context(socket.create_connection(address)) for _ in range(STALLED)]
+            for link in links:
+                link.send(beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])))
+            await asyncio.sleep(0.5)
+            await neighbour.log_in()
+            states = {link.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] for link in links}
+            assert states == {ESTABLISHED}, f"the neighbour has waited for the timeout of {beginning!r}"
+
+
 CHECKS: Checks = {
+    "stalled_logins": (stalled_logins, {}),
     "connection_burst": (connection_burst, {}),
     "password_flood": (partial(password_flood, Mqtt), {}),
     "password_flood_websocket": (partial(password_flood, WebSocket), {}),
