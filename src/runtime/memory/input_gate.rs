@@ -64,6 +64,7 @@ impl InputGate {
         let reservation = self.reservation.get_or_insert_with(request);
         if !reservation.was_granted() {
             ready!(reservation.poll_granted(context));
+            account.expect(length.saturating_sub(received));
             if let Some(window) = &self.window {
                 window.allow_once(length.saturating_sub(received));
             }
@@ -91,7 +92,9 @@ impl InputGate {
     /// Ends the present message.
     pub fn finish(&mut self) -> Option<Reservation> {
         self.reported_bytes = 0;
-        self.reservation.take()
+        let reservation = self.reservation.take()?;
+        self.account.iter().for_each(|account| account.expect(0));
+        Some(reservation)
     }
 
     /// Ends the present message, which counts until the last slice of the result is dropped.

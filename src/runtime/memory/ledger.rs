@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::BufferAccount;
 use super::Holder;
 use super::buffers::MESSAGE_BYTES_MAX;
+use super::express::Express;
 use quorate_model::limits::{ClientClass, Demand, FairShare};
 
 /// A payload that several clients share costs less for each of them, so they get up to so many times longer.
@@ -38,6 +39,7 @@ pub(super) struct Ledger {
     /// The waiting leases of each principal. The principals of a class take turns.
     waiting: HashMap<(Lane, Arc<str>), VecDeque<u64>>,
     rounds: BTreeMap<Lane, VecDeque<Arc<str>>>,
+    express: Express,
     last_id: u64,
 }
 
@@ -54,6 +56,17 @@ struct Lease {
     holder: Holder,
     bytes: u64,
     state: State,
+}
+
+impl Lease {
+    /// Returns the waker of the client that has waited.
+    fn begin(&mut self, usage: &mut Usage, now: Instant) -> Option<Waker> {
+        usage.add(&self.holder, self.bytes);
+        match std::mem::replace(&mut self.state, State::Held { since: now, payload: None }) {
+            State::Waiting(waker) => waker,
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -129,9 +142,15 @@ impl Ledger {
         let id = self.insert(account, holder.clone(), bytes, State::Waiting(None));
         let queue = self.waiting.entry((lane(&holder, bytes), Arc::clone(&holder.principal)));
         let queue = queue.or_insert_with(|| {
-            self.rounds.entry(lane(&holder, bytes)).or_default().push_back(holder.principal);
+            self.rounds
+                .entry(lane(&holder, bytes))
+                .or_default()
+                .push_back(Arc::clone(&holder.principal));
             VecDeque::new()
         });
+        if queue.is_empty() && holder.class == ClientClass::EndUser {
+            self.express.join(id, bytes);
+        }
         queue.push_back(id);
         id
     }
@@ -184,19 +203,17 @@ impl Ledger {
         false
     }
 
-    pub(super) fn release(&mut self, id: u64) {
+    pub(super) fn release(&mut self, id: u64, now: Instant) {
         let Some(Lease { holder, bytes, state, .. }) = self.leases.remove(&id) else { return };
+        self.express.leave(id);
         match state {
-            State::Waiting(_) => {
-                let queue = self.waiting.get_mut(&(lane(&holder, bytes), holder.principal));
-                if let Some(queue) = queue
-                    && let Ok(place) = queue.binary_search(&id)
-                {
-                    queue.remove(place);
+            State::Waiting(_) => self.dequeue(id, holder, bytes),
+            State::InProgress => self.usage.remove(&holder, bytes),
+            State::Held { payload: None, since } => {
+                self.usage.remove(&holder, bytes);
+                if self.has_waiting() {
+                    self.express.record(&holder.principal, since, now);
                 }
-            }
-            State::InProgress | State::Held { payload: None, .. } => {
-                self.usage.remove(&holder, bytes)
             }
             State::Held { payload: Some(key), .. } => {
                 let Some(payload) = self.payloads.get_mut(&key) else { return };
@@ -209,9 +226,41 @@ impl Ledger {
         }
     }
 
+    fn dequeue(&mut self, id: u64, holder: Holder, bytes: u64) {
+        if let Some(queue) = self.waiting.get_mut(&(lane(&holder, bytes), holder.principal))
+            && let Ok(place) = queue.binary_search(&id)
+        {
+            queue.remove(place);
+        }
+    }
+
+    /// Lets the users that were slow some time ago use the express room again.
+    pub(super) fn forgive(&mut self, now: Instant) {
+        self.express.forgive(now);
+    }
+
     /// Grants the requests that fit, and returns their wakers.
     pub(super) fn grant(&mut self, pool: FairShare, now: Instant) -> Vec<Waker> {
-        let mut wakers = Vec::new();
+        let mut wakers = self.grant_in_turn(pool, now);
+        while let Some(id) = self.express.newest()
+            && let Some(lease) = self.leases.get_mut(&id)
+        {
+            let (holder, bytes) = (lease.holder.clone(), lease.bytes);
+            let holds_memory = self.usage.by_principal.contains_key(&holder.principal);
+            if holds_memory || self.express.is_slow(&holder.principal) {
+                self.express.leave(id);
+            } else if self.express.grant(id, bytes) {
+                wakers.extend(lease.begin(&mut self.usage, now));
+                self.dequeue(id, holder, bytes);
+            } else {
+                break;
+            }
+        }
+        wakers
+    }
+
+    fn grant_in_turn(&mut self, pool: FairShare, now: Instant) -> Vec<Waker> {
+        let (mut wakers, express_bytes) = (Vec::new(), self.express.used());
         for ((class, is_large), round) in self.rounds.iter_mut().rev() {
             let mut passed = 0;
             while passed < round.len()
@@ -227,20 +276,18 @@ impl Ledger {
                 // Output is counted after it has been encoded. What end users hold beyond their part delays no higher class.
                 let excess = match class {
                     ClientClass::EndUser => 0,
-                    _ => self.usage.of_end_users.saturating_sub(pool.end_user_capacity()),
+                    _ => (self.usage.of_end_users - express_bytes)
+                        .saturating_sub(pool.end_user_capacity()),
                 };
                 let own_room = if !is_large && own == 0 { MEDIUM_ROOM_BYTES } else { 0 };
                 let demand = Demand {
-                    total: (self.usage.total - excess + lease.bytes).saturating_sub(own_room),
+                    total: (self.usage.total - express_bytes - excess + lease.bytes)
+                        .saturating_sub(own_room),
                     own: own + lease.bytes,
                 };
                 if pool.admits(*class, demand) {
-                    self.usage.add(&lease.holder, lease.bytes);
-                    let held = State::Held { since: now, payload: None };
-                    if let State::Waiting(waker) = std::mem::replace(&mut lease.state, held) {
-                        wakers.extend(waker);
-                    }
-                    queue.pop_front();
+                    wakers.extend(lease.begin(&mut self.usage, now));
+                    queue.pop_front().into_iter().for_each(|id| self.express.leave(id));
                     passed = 0;
                 } else if own == 0 && lease.bytes <= MESSAGE_BYTES_MAX as u64 {
                     // It keeps its turn, or smaller requests would pass it for ever.

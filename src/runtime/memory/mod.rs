@@ -2,6 +2,7 @@
 
 mod buffers;
 mod division;
+mod express;
 mod input_gate;
 mod ledger;
 mod pace;

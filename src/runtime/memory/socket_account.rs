@@ -31,6 +31,13 @@ impl SocketAccount {
         self.0.account.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// As [`BufferAccount::expected_after`]; zero before the login.
+    #[must_use]
+    pub fn expected_after(&self, bytes: u64) -> u64 {
+        let account = self.0.account.lock().unwrap_or_else(PoisonError::into_inner);
+        account.as_ref().map_or(0, |it| it.expected_after(bytes))
+    }
+
     /// Records whether the node has refused the client, and only delays its answer or the end of the connection.
     pub fn set_refused(&self, is_refused: bool) {
         self.0.is_refused.store(is_refused, Ordering::Relaxed);
