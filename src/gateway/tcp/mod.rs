@@ -97,7 +97,10 @@ impl TcpPort {
     ) -> Result<Self, ListenError> {
         let tls = identity.map(|identity| PortTls::new(identity, protocols));
         let refused = |source| ListenError::Bind { address, source };
-        let listener = listen(address).map_err(refused)?;
+        let listener = bind(address)
+            .inspect(socket_memory::narrow_connections_of)
+            .and_then(|socket| socket.listen(BACKLOG))
+            .map_err(refused)?;
         let local = listener.local_addr().map_err(refused)?;
         Ok(Self { listener, local, tls })
     }
@@ -108,11 +111,15 @@ impl TcpPort {
 /// # Errors
 /// If the address is not available.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    bind(address)?.listen(BACKLOG)
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Connections of the previous run may still be closing.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG)
+    Ok(socket)
 }
 
 /// What a port can see of a client before its login.

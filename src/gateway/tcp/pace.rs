@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, OptionFuture, join};
 use tokio::time::Instant;
 
 use super::senders::Senders;
-use super::socket_memory::{LARGE_LOGIN_BYTES, Login, MeteredStream, RESERVED_BYTES};
+use super::socket_memory::{LARGE_LOGIN_BYTES, Login, MeteredStream, NARROW_BYTES};
 use crate::context::GatewayContext;
 
 /// The connections that are accepted during one round of the workers.
@@ -95,7 +95,7 @@ impl<'a> Pace<'a> {
             self.senders.count_small();
             self.has_room() && !self.is_encrypted && logins.is_high()
         };
-        self.unmeasured_bytes += bytes.max(RESERVED_BYTES / 2);
+        self.unmeasured_bytes += bytes.max(NARROW_BYTES);
         self.needs_measurement = self.unmeasured_bytes >= logins.unmeasured_bytes_max();
         self.accepted += usize::from(is_paced);
         if is_paced && !self.is_encrypted {

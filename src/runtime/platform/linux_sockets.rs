@@ -11,8 +11,9 @@ use rustix::net::{
 
 use super::SocketUsage;
 
-/// Setting the size of a buffer stops the kernel's tuning, which this option resumes.
+/// Setting the size of a buffer stops the kernel's tuning. This option of Linux 5.14 stops or resumes it at any size.
 const SO_BUF_LOCK: i32 = 72;
+const SOCK_RCVBUF_LOCK: u64 = 2;
 const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: u32 = 72;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -50,19 +51,28 @@ pub fn peek_socket(socket: impl AsFd, buffer: &mut [u8]) -> &[u8] {
     buffer.get(..peeked.map_or(0, |(length, _)| length)).unwrap_or_default()
 }
 
-/// Gives a receive buffer its former size back after it was made smaller.
+/// Fixes the size of a receive buffer, which includes the kernel's overhead, and the largest window that the peer is offered.
 ///
 /// # Errors
-/// If the system refuses. Before Linux 5.14, the buffer then keeps this size instead of growing with its input.
-pub fn restore_receive_buffer(socket: impl AsFd, bytes: u64) -> io::Result<()> {
-    let set =
-        |level, name, value: i32| uapi::setsockopt(socket.as_fd().as_raw_fd(), level, name, &value);
-    let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
-    // The kernel doubles the size, to allow for its overhead.
-    set(uapi::c::SOL_SOCKET, uapi::c::SO_RCVBUF, bytes / 2)?;
-    // The kernel may have fitted the largest window to the small buffer, and does not raise it with the size.
-    set(uapi::c::IPPROTO_TCP, uapi::c::TCP_WINDOW_CLAMP, bytes)?;
-    Ok(set(uapi::c::SOL_SOCKET, SO_BUF_LOCK, 0)?)
+/// If the system refuses.
+pub fn fix_receive_buffer(socket: impl AsFd, bytes: u64, window_bytes: u64) -> io::Result<()> {
+    // The kernel doubles the size.
+    set_option(&socket, uapi::c::SOL_SOCKET, uapi::c::SO_RCVBUF, bytes / 2)?;
+    set_option(&socket, uapi::c::IPPROTO_TCP, uapi::c::TCP_WINDOW_CLAMP, window_bytes)
+}
+
+/// Sets whether the kernel may grow a receive buffer, which it does only as fast as the input is read.
+///
+/// # Errors
+/// Before Linux 5.14.
+pub fn tune_receive_buffer(socket: impl AsFd, is_tuned: bool) -> io::Result<()> {
+    let locks = if is_tuned { 0 } else { SOCK_RCVBUF_LOCK };
+    set_option(&socket, uapi::c::SOL_SOCKET, SO_BUF_LOCK, locks)
+}
+
+fn set_option(socket: &impl AsFd, level: i32, name: i32, value: u64) -> io::Result<()> {
+    let value = i32::try_from(value).unwrap_or(i32::MAX);
+    Ok(uapi::setsockopt(socket.as_fd().as_raw_fd(), level, name, &value)?)
 }
 
 /// Resets a connection and frees its buffers, but keeps the file open.
@@ -180,7 +190,6 @@ fn usage_in(message: &[u8], listener: IpAddr) -> Option<SocketUsage> {
     Some(SocketUsage {
         cookie: word(message, COOKIE_AT)? | word(message, COOKIE_AT + 4)? << 32,
         input_bytes: word(memory, 0)?,
-        input_bytes_max: word(memory, 4)?,
         output_bytes: word(memory, 20)?,
         is_in_backlog: word(message, INODE_AT)? == 0
             && OPEN_STATES.contains(message.get(STATE_AT)?),
@@ -211,7 +220,7 @@ mod tests {
         served.peek(&mut [0]).unwrap();
         let [usage] = listed(address)[..] else { panic!("not one socket") };
         assert_eq!((Some(usage.cookie), usage.output_bytes), (socket_cookie(&served), 0));
-        assert!((20_000..usage.input_bytes_max).contains(&usage.input_bytes), "{usage:?}");
+        assert!((20_000..40_000).contains(&usage.input_bytes), "{usage:?}");
         assert!(listed(SocketAddr::new([127, 0, 0, 2].into(), address.port())).is_empty());
         assert_eq!((usage.is_in_backlog, unread_bytes(&served)), (false, 20_000));
         assert!(machine_socket_bytes().is_some() && backlog_max().is_some());

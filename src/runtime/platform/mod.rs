@@ -22,8 +22,6 @@ pub use {linux::*, linux_sockets::*};
 pub struct SocketUsage {
     pub cookie: u64,
     pub input_bytes: u64,
-    /// The present size of the receive buffer.
-    pub input_bytes_max: u64,
     pub output_bytes: u64,
     /// The connection waits to be accepted.
     pub is_in_backlog: bool,

@@ -64,7 +64,13 @@ pub fn socket_cookie(_socket: impl AsFd) -> Option<u64> {
 
 /// # Errors
 /// Always.
-pub fn restore_receive_buffer(_socket: impl AsFd, _bytes: u64) -> io::Result<()> {
+pub fn fix_receive_buffer(_socket: impl AsFd, _bytes: u64, _window_bytes: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// # Errors
+/// Always.
+pub fn tune_receive_buffer(_socket: impl AsFd, _is_tuned: bool) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -109,7 +109,24 @@ async def buffers(cluster: Cluster) -> None:
         cluster.until(lambda: cluster.metric("buffer_bytes") == cluster.metric("transfers_waiting") == 0)
 
 
+async def stalled_uploads(cluster: Cluster) -> None:
+    """A new user's large upload does not wait until each user of the crowd has had a turn."""
+    beginning = p.publish("stalled", bytes(MIB), qos=1)[:20_000]
+    held = await asyncio.gather(*(Mqtt(cluster, name).log_in() for name in cluster.users(100) * 3))
+    await asyncio.gather(*(client.link.send(beginning) for client in held))
+    cluster.until(lambda: cluster.metric("transfers_waiting") > 200)
+    for protocol in (Mqtt, WebSocket, Http):
+        client = await protocol(cluster, f"new-{protocol.__name__}").log_in()
+        await client.publish(client.name, b"v" * 500_000)
+        client.close()
+    ended = cluster.refusals("buffer_bytes")
+    assert ended < 60, f"three uploads have waited for {ended:.0f} stalled ones"
+    for client in held:
+        client.close()
+
+
 async def socket_buffers(cluster: Cluster) -> None:
+    sockets.fill_state(cluster)
     for newcomer, users in (("ann", ["greedy"]), ("bob", cluster.users(100))):
         held = await sockets.overflow(cluster, users * (sockets.UPLOADERS // len(users)))
         await others_work(cluster, newcomer)
@@ -146,6 +163,7 @@ CHECKS: Checks = {
     "connection_memory": (partial(connections, "connection_memory"), SMALL_NODE),
     "open_files": (open_files, {}),
     "buffer_bytes": (buffers, SMALL_NODE),
+    "stalled_uploads": (stalled_uploads, SMALL_NODE),
     "socket_bytes": (socket_buffers, sockets.SETTINGS),
     "streamed_topics": (streamed_topics, SMALL_NODE),
 }

@@ -7,13 +7,13 @@ from contextlib import suppress
 
 import mqtt_packets as p
 
-from crowds.clients import Mqtt, Refused
+from crowds.clients import Http, Mqtt
 from crowds.nodes import MIB, Checks, Cluster
 from crowds.socket_queues import peak_mib_with_sockets
 
 MEMORY_MIB = 256
 SETTINGS = {"limits_memory_bytes": f"{MEMORY_MIB}MiB", "limits_state_bytes": "32MiB", "limits_journal_bytes": "16MiB"}
-UPLOADERS, SUBSCRIBERS, STRANGERS, ADDRESSES = 2400, 2400, 2400, 16
+UPLOADERS, SUBSCRIBERS, STRANGERS, ADDRESSES = 2700, 2400, 2400, 16
 # This exceeds the default receive buffer.
 UNFINISHED_BYTES = 160_000
 
@@ -32,32 +32,41 @@ def with_default_socket(client: Mqtt) -> Mqtt:
     return client
 
 
-async def fill(cluster: Cluster, names: list[str]) -> list[Mqtt]:
-    """The clients begin large uploads, and never finish them."""
-    held = await logged_in([Mqtt(cluster, name) for name in names])
-    beginning = p.publish("stalled", bytes(MIB), qos=1)[:UNFINISHED_BYTES]
+def upload_beginning(cluster: Cluster, authorization: str, length: int) -> bytes:
+    host = f"Host: 127.0.0.1:{cluster.port('web_listen', 0)}"
+    lines = ["PUT /v1/topics/crowd HTTP/1.1", host, f"Authorization: {authorization}", f"Content-Length: {length}"]
+    return "\r\n".join([*lines, "", ""]).encode() + b"v" * UNFINISHED_BYTES
+
+
+def fill_state(cluster: Cluster) -> None:
+    """The sockets of all admitted clients would fit beside an empty state."""
+    for number in range(18):
+        cluster.put(f"ballast/{number}", os.urandom(MIB // 2).hex().encode(), 0)
+
+
+async def fill(cluster: Cluster, names: list[str]) -> list[Http]:
+    """The clients begin large uploads, and never finish them. As many MQTT clients as a node admits would fit."""
+    held = [Http(cluster, name) for name in names]
     for client in held:
-        client.link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
-        client.link.socket.send(beginning)
+        await client.link.connect(cluster.port("web_listen", 0))
+        client.link.socket.send(upload_beginning(cluster, cluster.authorization(client.name), MIB))
         await asyncio.sleep(0.001)
     return held
 
 
-async def reasons(clients: list[Mqtt]) -> list[str]:
-    """Returns the explanations that have arrived."""
+async def reasons(clients: list[Http]) -> list[str]:
+    """Returns the explanations that have arrived, and an empty one for each client that still waits."""
 
-    async def reason(client: Mqtt) -> str:
-        with suppress(OSError):
-            try:
-                await asyncio.wait_for(client.read(), 1)
-            except Refused as refusal:
-                return refusal.text
-        return ""
+    async def reason(client: Http) -> str:
+        try:
+            return (await asyncio.wait_for(client.link.through(b"}"), 1)).decode()
+        except OSError as error:
+            return "" if isinstance(error, TimeoutError) else "reset"
 
     return await asyncio.gather(*map(reason, clients))
 
 
-async def overflow(cluster: Cluster, names: list[str]) -> list[Mqtt]:
+async def overflow(cluster: Cluster, names: list[str]) -> list[Http]:
     """Returns the crowd while it holds all that it can."""
     before = cluster.refusals("socket_bytes")
     # The kernel can drop the pages of the program's file, which take 70 MiB in a debug build.
@@ -68,7 +77,7 @@ async def overflow(cluster: Cluster, names: list[str]) -> list[Mqtt]:
     assert any("limit socket_bytes" in reason for reason in told), set(told)
     assert cluster.refusals("socket_bytes") > before, "the disconnections were not counted"
     assert "Q-316" in cluster.log(), "the disconnections were not logged"
-    assert cluster.metric("socket_bytes") > cluster.metric("socket_limit_bytes") / 2, "too many were disconnected"
+    assert told.count("") > len(held) / 4, "too many were disconnected"
     return held
 
 

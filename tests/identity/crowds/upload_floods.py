@@ -2,6 +2,7 @@
 
 import asyncio
 import selectors
+import signal
 import socket
 import time
 from collections import Counter, deque
@@ -14,7 +15,7 @@ import mqtt_packets as p
 from crowds.clients import Mqtt
 from crowds.nodes import MIB, Checks, Cluster
 from crowds.socket_queues import peak_mib_with_sockets
-from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES, logged_in, with_default_socket
+from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES, logged_in, upload_beginning, with_default_socket
 
 # The larger crowd exceeds the usual backlog of a listener.
 UPLOADERS, MANY_UPLOADERS = 2000, 8000
@@ -29,10 +30,8 @@ def connected(port: int, due: deque[float]) -> Iterator[socket.socket]:
         yield socket.create_connection(("127.0.0.1", port))
 
 
-def flood(port: int, authorization: str, until: float, uploaders: int, connects_first: bool) -> int:
+def flood(port: int, beginning: bytes, until: float, uploaders: int, connects_first: bool) -> int:
     """Returns the number of connections. Coroutines would be slower than the node, and no crowd would build up."""
-    headers = [f"Host: 127.0.0.1:{port}", f"Authorization: {authorization}", f"Content-Length: {len(VALUE)}"]
-    beginning = "\r\n".join(["PUT /v1/topics/crowd HTTP/1.1", *headers, "", ""]).encode() + VALUE[:UNFINISHED_BYTES]
     due, count = deque([0.0] * uploaders), 0
     with selectors.DefaultSelector() as waiting:
         while time.monotonic() < until:
@@ -70,9 +69,9 @@ async def upload_flood(
     authorization = cluster.authorization("greedy") if has_token else "Bearer expired"
     until = time.monotonic() + FLOOD_S
     with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
-        port = cluster.port("web_listen", 0)
+        port, beginning = cluster.port("web_listen", 0), upload_beginning(cluster, authorization, len(VALUE))
         connections, neighbours = await asyncio.gather(
-            asyncio.to_thread(flood, port, authorization, until, uploaders, connects_first),
+            asyncio.to_thread(flood, port, beginning, until, uploaders, connects_first),
             asyncio.gather(*(asyncio.to_thread(upload, cluster, name, until) for name in NEIGHBOURS)),
         )
     print(f"       {connections} connections have raised the node and its sockets to {peak.result():.0f} MiB.")
@@ -82,7 +81,7 @@ async def upload_flood(
 
 
 async def connected_burst(cluster: Cluster) -> None:
-    """The crowd has logged in before. An idle neighbour keeps its connection, and can upload right after the burst."""
+    """The crowd has uploaded before, which has let its buffers grow. The node is paused, so it cannot react to the burst."""
     neighbour = await Mqtt(cluster, "ann").log_in()
     crowd = await logged_in(
         [with_default_socket(Mqtt(cluster, name)) for name in cluster.users(100) * (UPLOADERS // 100)]
@@ -90,23 +89,28 @@ async def connected_burst(cluster: Cluster) -> None:
     beginning = p.publish("stalled", bytes(MIB), qos=1)[:UNFINISHED_BYTES]
     for client in crowd:
         client.link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
+        await client.ask(p.publish("before", VALUE[:UNFINISHED_BYTES], qos=1), p.PUBACK)
     with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
+        cluster.processes[0].send_signal(signal.SIGSTOP)
         for client in crowd:
             client.link.socket.send(beginning)
+        await asyncio.sleep(1.5)
+        cluster.processes[0].send_signal(signal.SIGCONT)
         await neighbour.publish("after", VALUE[:100_000])
         await asyncio.sleep(5)
     assert peak.result() < MEMORY_MIB, f"the node and its sockets have used {peak.result():.0f} MiB"
+    assert cluster.refusals("socket_bytes") == 0
     for client in crowd:
         client.close()
 
 
 CHECKS: Checks = {
+    "connected_burst": (connected_burst, SETTINGS),
     "upload_flood": (upload_flood, SETTINGS),
     "refused_upload_flood": (partial(upload_flood, has_token=False), SETTINGS),
 }
 # A debug build is too slow for these.
 FULL_CHECKS: Checks = {
-    "connected_burst": (connected_burst, SETTINGS),
     "large_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS), SETTINGS),
     "prepared_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS, connects_first=True), SETTINGS),
 }

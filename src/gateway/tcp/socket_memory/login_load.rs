@@ -7,11 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 const AMPLE_BYTES: u64 = 512 * 1024 * 1024;
 /// A listener may accept this much input before it waits for a measurement, even if no memory is free.
 const UNMEASURED_BYTES_MIN: u64 = 8 * 1024 * 1024;
-/// A client that sends this much before it is known has probably begun an upload.
-pub(in crate::tcp) const LARGE_LOGIN_BYTES: u64 = 8 * 1024;
-/// A connection counts as at least this much until its client is known. Its receive buffer can fill at any moment, and the node
-/// could not reset an unlimited number of them in time.
-pub(in crate::tcp) const RESERVED_BYTES: u64 = 32 * 1024;
+/// A client that sends this much before it is known has probably begun an upload. It fits into the first window of a narrow buffer.
+pub(in crate::tcp) const LARGE_LOGIN_BYTES: u64 = 6 * 1024;
 /// A large login raises the score by this much, and any other lowers it by one.
 const LARGE_SCORE: u32 = 4;
 const SCORE_MAX: u32 = 64;

@@ -3,14 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
+use super::receive_buffer::WIDE_BYTES;
 use super::socket::Socket;
-use super::{RESERVED_BYTES, SocketMemory, lock};
+use super::{NARROW_BYTES, SocketMemory, lock};
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::platform::{self, SocketUsage};
 
 /// The buffers of a socket up to this size are part of the estimate for its connection.
 const COVERED_BYTES: u64 = 8 * 1024;
-const WATCHED_EVERY: usize = 512;
 
 #[derive(Debug, Default)]
 pub(super) struct Measurement {
@@ -19,6 +19,8 @@ pub(super) struct Measurement {
     pub(super) covered_bytes: u64,
     /// The memory that is reserved for logins, and not used yet.
     pub(super) reserved_bytes: u64,
+    /// The input that known clients can still add to the buffers with which they began.
+    pub(super) unfilled_bytes: u64,
     /// The memory of closed sockets, which the node cannot free.
     pub(super) closed_bytes: u64,
     /// The connections that wait to be accepted, and their input. The kernel charges it to the node only after that.
@@ -41,17 +43,11 @@ pub(super) struct Large {
 }
 
 impl Measurement {
-    /// Calls `watch` now and then, because a burst can begin during a long measurement.
-    pub(super) fn take(memory: &SocketMemory, mut watch: impl FnMut()) -> io::Result<Self> {
+    pub(super) fn take(memory: &SocketMemory) -> io::Result<Self> {
         let (mut measurement, mut found) = (Self::default(), HashMap::default());
         let listeners = lock(&memory.listeners).clone();
-        let mut listed = 0_usize;
         for listener in listeners {
             platform::socket_usage(listener, |usage| {
-                listed += 1;
-                if listed.is_multiple_of(WATCHED_EVERY) {
-                    watch();
-                }
                 if usage.is_in_backlog {
                     measurement.backlog += 1;
                     measurement.backlog_bytes += usage.bytes();
@@ -59,7 +55,6 @@ impl Measurement {
                     found.insert(usage.cookie, usage);
                 }
             })?;
-            watch();
         }
         for (&cookie, socket) in &*lock(&memory.by_cookie) {
             let usage = found
@@ -71,11 +66,16 @@ impl Measurement {
                 true => measurement.covered_bytes += usage.bytes(),
                 false => measurement.count(usage),
             }
-            let has_input = usage.input_bytes > 0;
+            let (has_input, is_known) = (usage.input_bytes > 0, socket.is_known());
+            if is_known {
+                let most = if socket.begins_narrow { NARROW_BYTES } else { WIDE_BYTES };
+                measurement.unfilled_bytes += most.saturating_sub(usage.input_bytes);
+            }
             let usage =
                 if is_covered { SocketUsage { cookie, ..SocketUsage::default() } } else { usage };
-            let least_bytes = if socket.is_known() { 0 } else { RESERVED_BYTES };
-            let bytes = least_bytes.max(usage.bytes() + process_bytes);
+            // The receive buffer of a login is not part of any estimate for a connection, and can fill at any moment.
+            let least_bytes = if is_known { 0 } else { NARROW_BYTES };
+            let bytes = least_bytes.max(usage.bytes()) + process_bytes;
             if !socket.is_leaving() && bytes > 0 {
                 measurement.reserved_bytes += bytes - usage.bytes() - process_bytes;
                 measurement.large.push(Large {

@@ -4,11 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::brake::Brake;
 use super::departures::Departures;
 use super::giving_way::{self, Holding};
 use super::measurement::{Large, Measurement};
-use super::narrowing::Narrowing;
 use super::output_credit::OutputCredit;
 use super::schedule::{Measured, Reading, Schedule, Step};
 use super::{SocketMemory, lock};
@@ -24,12 +22,10 @@ const RECORD_BYTES: u64 = 4 * 1024;
 /// The sockets may take this much from the margin of the node's memory, so that 500 uploads can wait beside a full state.
 const LIMIT_BYTES_LOW: u64 = 80 * 1024 * 1024;
 /// The part of the margin that they leave free, and the limit if even that part is gone.
-const MARGIN_BYTES_MIN: u64 = 24 * 1024 * 1024;
+const MARGIN_BYTES_MIN: u64 = 32 * 1024 * 1024;
 const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The sockets may take this much of a whole margin while clients learn why they are disconnected.
-const TOLERATED_BYTES: u64 = 16 * 1024 * 1024;
-/// The longest time for which a known client keeps the narrow buffer of its login.
-const RELEASING_PAUSE: Duration = Duration::from_millis(20);
+const TOLERATED_BYTES: u64 = 32 * 1024 * 1024;
 
 struct Review {
     memory: Arc<SocketMemory>,
@@ -37,8 +33,6 @@ struct Review {
     clock: Clock,
     total_bytes: u64,
     schedule: Schedule,
-    narrowing: Narrowing,
-    brake: Brake,
     departures: Departures,
     measurements: u64,
     /// The first measurement that has found each of the present holdings.
@@ -61,8 +55,6 @@ pub(super) fn start(context: &GatewayContext) {
         clock: context.clock,
         total_bytes: plan.total_bytes.max(plan.needed_bytes(limits)),
         schedule: Schedule::default(),
-        narrowing: Narrowing::default(),
-        brake: Brake::default(),
         departures: Departures::default(),
         measurements: 0,
         since: HashMap::default(),
@@ -97,7 +89,7 @@ impl Review {
     /// Returns the time until the next step.
     fn step(&mut self) -> Duration {
         let (mut written, mut reading) = (self.memory.output.written(), self.read());
-        self.brake.apply_in_burst(&self.memory, &self.schedule, reading);
+        self.memory.input.resize(self.total_bytes, reading.limit_bytes);
         if self.schedule.estimate_bytes(reading) > Some(reading.room_bytes + TOLERATED_BYTES) {
             self.departures.reset_all();
         }
@@ -131,8 +123,6 @@ impl Review {
         );
         metrics::socket_memory(self.memory.bytes(), reading.limit_bytes);
         let (now, pause) = (self.clock.now(), self.schedule.pause(reading));
-        self.narrowing.restore_if_calm(&self.memory, now);
-        let pause = if self.brake.release() { pause.min(RELEASING_PAUSE) } else { pause };
         self.departures.tidy(now).map_or(pause, |due| due.min(pause))
     }
 
@@ -169,12 +159,7 @@ impl Review {
 
     fn measure(&mut self, written: u64, base: Reading) {
         let began = clock::thread_cpu_time();
-        let mut watch = || {
-            let reading = Reading { machine_bytes: platform::machine_socket_bytes(), ..base };
-            self.brake.apply_in_burst(&self.memory, &self.schedule, reading);
-        };
-        let measured = Measurement::take(&self.memory, &mut watch);
-        watch();
+        let measured = Measurement::take(&self.memory);
         let cpu_time = clock::thread_cpu_time().saturating_sub(began);
         self.output = measured.as_ref().ok().map(|it| (it.output_bytes, written));
         let has_refused = match measured {
@@ -196,9 +181,11 @@ impl Review {
         let (holdings, now) = (self.take_on(measurement), self.clock.now());
         let Measurement { large, closed_bytes, bytes, .. } = measurement;
         // The measurement has missed a part of the input that arrived during it, and as much arrives during the next one.
+        // Other programs on the machine add to this figure, so it counts only as far as the buffers can take it.
         let arrived = platform::machine_socket_bytes().zip(base.machine_bytes);
         let coming_bytes =
             2 * arrived.map_or(0, |(after, before)| after.saturating_sub(before + backlog_growth));
+        let coming_bytes = coming_bytes.min(measurement.unfilled_bytes);
         let taken_bytes = self.taken_bytes() + coming_bytes;
         // The holdings include memory of the process, which must not count twice.
         let process_bytes =
@@ -213,9 +200,6 @@ impl Review {
             let is_urgent =
                 taken_bytes + bytes > pressure::usable_bytes(self.total_bytes) + TOLERATED_BYTES;
             self.departures.begin(&self.memory, &refused, base.limit_bytes, is_urgent, now);
-        }
-        if *bytes > base.limit_bytes / 2 {
-            self.narrowing.narrow(&self.memory, large, base.limit_bytes / 2, now);
         }
         !refused.is_empty()
     }

@@ -65,14 +65,6 @@ impl Schedule {
         reading.machine_bytes.unwrap_or(0).saturating_sub(lowest)
     }
 
-    /// Whether the sockets grow fast, while a crowd of logins could take more than the free memory with their default buffers.
-    pub(super) fn logins_may_burst(&self, reading: Reading) -> bool {
-        let free_bytes =
-            reading.limit_bytes.saturating_sub(self.estimate_bytes(reading).unwrap_or(0));
-        self.growth_bytes(reading) >= NEGLIGIBLE_BYTES
-            && reading.reserved_bytes >= NEGLIGIBLE_BYTES.max(free_bytes / 4)
-    }
-
     pub(super) fn step(&mut self, reading: Reading, needs_output: bool, now: Instant) -> Step {
         let Reading { machine_bytes, taken_bytes, room_bytes, limit_bytes, reserved_bytes } =
             reading;
@@ -138,22 +130,6 @@ mod tests {
         assert_eq!(steps(900, [(920, 0, 100), (800, 0, 1_900)]), [Step::Wait; 2]);
         assert_eq!(steps(900, [(800, 0, 100), (860, 0, 200)]), [Step::Wait, Step::Measure]);
         assert_eq!(steps(900, [(900, 0, 2_000), (1, 0, 2_100)]), [Step::Measure, Step::Forget]);
-    }
-
-    #[test]
-    fn logins_are_narrowed_only_if_many_of_them_meet_a_burst() {
-        let may_burst = |(machine, reserved): (u64, u64)| {
-            Schedule::default().logins_may_burst(Reading {
-                machine_bytes: Some(machine * MIB),
-                limit_bytes: 100 * MIB,
-                reserved_bytes: reserved * MIB,
-                ..Reading::default()
-            })
-        };
-        assert_eq!(
-            [(1, 90), (99, 1), (10, 10), (10, 30)].map(may_burst),
-            [false, false, false, true]
-        );
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, Weak};
 use std::task::Poll;
 
-use socket2::SockRef;
 use tokio::net::TcpStream;
 
 use super::{LARGE_LOGIN_BYTES, lock};
@@ -29,6 +28,7 @@ const BLOCKED_BYTES: u64 = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) number: u64,
+    pub(super) begins_narrow: bool,
     /// `None` if the stream could not move to its worker.
     pub(super) stream: Mutex<Option<TcpStream>>,
     pub(super) client: Mutex<(IpAddr, Option<SocketAccount>)>,
@@ -85,7 +85,7 @@ impl Socket {
         self.account().is_some()
     }
 
-    fn account(&self) -> Option<BufferAccount> {
+    pub(super) fn account(&self) -> Option<BufferAccount> {
         lock(&self.client).1.as_ref().and_then(SocketAccount::get)
     }
 
@@ -126,14 +126,9 @@ impl Socket {
         self.with(|it| Ok(platform::unread_bytes(&*it))).unwrap_or(0)
     }
 
-    pub(super) fn restore_input(&self, bytes: u64) {
-        let _keeps_its_size = self.with(|it| platform::restore_receive_buffer(&*it, bytes));
-    }
-
-    pub(super) fn narrow_input(&self, bytes: u64) {
-        // The kernel doubles the size, to allow for its overhead.
-        let _keeps_its_size =
-            self.with(|it| SockRef::from(&*it).set_recv_buffer_size(bytes as usize / 2));
+    /// Counts input, and returns the bytes of a large message that have their reservation and are still to come.
+    pub(super) fn expected_after(&self, bytes: u64) -> u64 {
+        lock(&self.client).1.as_ref().map_or(0, |it| it.expected_after(bytes))
     }
 
     pub(super) fn with<T>(

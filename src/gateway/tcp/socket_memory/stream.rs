@@ -1,4 +1,4 @@
-//! A client's TCP stream, whose buffers in the kernel the node can narrow and free while nothing reads or writes it.
+//! A client's TCP stream, whose buffers in the kernel the node can size and free while nothing reads or writes it.
 
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::output_credit::Mode;
+use super::receive_buffer::ReceiveBuffer;
 use super::socket::{LOGIN_BYTES_MAX, LOGIN_BYTES_MIN, Login, Socket};
 use super::{LARGE_LOGIN_BYTES, SocketMemory, lock};
 use crate::tcp::FirstBytes;
@@ -31,6 +32,8 @@ const UNSENT_BYTES_MAX: u32 = 16 * 1024;
 #[derive(Debug)]
 pub struct MeteredStream {
     socket: Arc<Socket>,
+    /// `None` if the system cannot keep it narrow.
+    input: Option<ReceiveBuffer>,
     memory: Arc<SocketMemory>,
     cookie: Option<u64>,
     mode: Mode,
@@ -47,9 +50,10 @@ impl MeteredStream {
         address: IpAddr,
         first_bytes: FirstBytes,
     ) -> Self {
-        let cookie = platform::socket_cookie(&stream);
+        let (cookie, input) = (platform::socket_cookie(&stream), ReceiveBuffer::of(&stream));
         let socket = Arc::new(Socket {
             number: memory.accepted.fetch_add(1, Ordering::Relaxed),
+            begins_narrow: input.is_some(),
             stream: Mutex::new(Some(stream)),
             client: Mutex::new((address, None)),
             is_leaving: AtomicBool::new(false),
@@ -61,6 +65,7 @@ impl MeteredStream {
         lock(&memory.by_cookie).extend(cookie.map(|cookie| (cookie, Arc::clone(&socket))));
         Self {
             socket,
+            input,
             memory: Arc::clone(memory),
             cookie,
             mode: Mode::Free,
@@ -224,7 +229,12 @@ impl AsyncRead for MeteredStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let read = self.socket.poll(|stream| stream.poll_read(context, buffer));
+        let Self { socket, input, memory, .. } = &mut *self;
+        input.iter_mut().for_each(|input| input.follow_message(socket, 0));
+        let read = socket.poll(|stream| stream.poll_read(context, buffer));
+        if let (Some(input), bytes @ 1..) = (input, buffer.filled().len() - before) {
+            input.count(socket, &memory.input, bytes as u64);
+        }
         if !self.is_known {
             self.count_for_login(buffer.filled().get(before..).unwrap_or_default());
         }
@@ -319,30 +329,6 @@ mod tests {
             let taken = stream.write(&vec![0; 1 << 20]).await.unwrap();
             assert!(expected.contains(&taken), "the kernel has taken {taken} bytes");
         }
-    }
-
-    #[tokio::test]
-    async fn a_restored_buffer_loses_no_input_and_gets_its_window_back() {
-        let (mut stream, mut client, _) = connected(&Arc::default()).await;
-        let value: Vec<_> = (0..300_000_u32).map(|it| (it % 251) as u8).collect();
-        let mut received = vec![0; value.len()];
-        stream.socket.narrow_input(16 * 1024);
-        for _ in 0..2 {
-            let (sent, read) =
-                tokio::join!(client.write_all(&value), stream.read_exact(&mut received));
-            assert!(sent.is_ok() && read.is_ok() && received == value);
-            stream.socket.restore_input(128 * 1024);
-        }
-        // The window of the narrow buffer would let the client send only once.
-        for _ in 0..4 {
-            client.write_all(&value[..12_000]).await.unwrap();
-        }
-        let arrived = async {
-            while stream.unread_bytes() < 48_000 {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(10), arrived).await.expect("the window is narrow");
     }
 
     #[tokio::test]
