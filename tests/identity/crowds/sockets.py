@@ -16,6 +16,8 @@ SETTINGS = {"limits_memory_bytes": f"{MEMORY_MIB}MiB", "limits_state_bytes": "32
 UPLOADERS, SUBSCRIBERS, STRANGERS, ADDRESSES = 2700, 2400, 2400, 16
 # This exceeds the default receive buffer.
 UNFINISHED_BYTES = 160_000
+# A waiting request keeps its headers in the memory of the node.
+COOKIE = "Cookie: other=" + "c" * 12_000
 
 
 async def logged_in(clients: list[Mqtt]) -> list[Mqtt]:
@@ -32,10 +34,10 @@ def with_default_socket(client: Mqtt) -> Mqtt:
     return client
 
 
-def upload_beginning(cluster: Cluster, authorization: str, length: int) -> bytes:
+def upload_beginning(cluster: Cluster, authorization: str, length: int, *headers: str) -> bytes:
     host = f"Host: 127.0.0.1:{cluster.port('web_listen', 0)}"
     lines = ["PUT /v1/topics/crowd HTTP/1.1", host, f"Authorization: {authorization}", f"Content-Length: {length}"]
-    return "\r\n".join([*lines, "", ""]).encode() + b"v" * UNFINISHED_BYTES
+    return "\r\n".join([*lines, *headers, "", ""]).encode() + b"v" * UNFINISHED_BYTES
 
 
 def fill_state(cluster: Cluster) -> None:
@@ -49,7 +51,7 @@ async def fill(cluster: Cluster, names: list[str]) -> list[Http]:
     held = [Http(cluster, name) for name in names]
     for client in held:
         await client.link.connect(cluster.port("web_listen", 0))
-        client.link.socket.send(upload_beginning(cluster, cluster.authorization(client.name), MIB))
+        client.link.socket.send(upload_beginning(cluster, cluster.authorization(client.name), MIB, COOKIE))
         await asyncio.sleep(0.001)
     return held
 

@@ -11,6 +11,8 @@ use quorate_runtime::platform::{self, SocketUsage};
 
 /// The buffers of a socket up to this size are part of the estimate for its connection.
 const COVERED_BYTES: u64 = 8 * 1024;
+/// A connection that has not been read yet leaves this much room for its login to begin.
+const QUEUED_BYTES: u64 = 8 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Measurement {
@@ -74,8 +76,10 @@ impl Measurement {
             let usage =
                 if is_covered { SocketUsage { cookie, ..SocketUsage::default() } } else { usage };
             // The receive buffer of a login is not part of any estimate for a connection, and can fill at any moment.
-            let least_bytes = if is_known { 0 } else { NARROW_BYTES };
-            let bytes = least_bytes.max(usage.bytes()) + process_bytes;
+            let bytes = match is_known {
+                true => usage.bytes() + process_bytes,
+                false => usage.bytes().max(NARROW_BYTES) + process_bytes.max(QUEUED_BYTES),
+            };
             if !socket.is_leaving() && bytes > 0 {
                 measurement.reserved_bytes += bytes - usage.bytes() - process_bytes;
                 measurement.large.push(Large {
