@@ -83,7 +83,7 @@ pub(super) async fn ticket(
     body: Body,
 ) -> Result<Response, Problem> {
     let gateway = &context.gateway;
-    let body = body_of_stranger(gateway, &connection, body).await?;
+    let body = login_body(gateway, &connection, body).await?;
     // Some HTTP clients send `null` for a request without a body.
     let is_null = body.trim_ascii() == b"null";
     let mut user =
@@ -132,7 +132,7 @@ fn check_own_ticket(store: &SecurityStore, roles: &[String], is_null: bool) -> R
 }
 
 /// Such a body is as short as a head, and its client is as unknown.
-async fn body_of_stranger(
+async fn login_body(
     gateway: &GatewayContext,
     connection: &ClientConnection,
     body: Body,
@@ -155,7 +155,7 @@ pub(super) async fn log_in(
         Problem::new(ErrorCode::Malformed, text)
     };
     let gateway = &context.gateway;
-    let body = body_of_stranger(gateway, &connection, body).await?;
+    let body = login_body(gateway, &connection, body).await?;
     let LogIn { principal, password } = serde_json::from_slice(&body).map_err(malformed)?;
     let client = context.client(remote);
     let credentials = Credentials::Password { principal, password };
