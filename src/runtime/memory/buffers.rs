@@ -20,7 +20,7 @@ use super::ledger::{Key, Ledger};
 use super::pace::Pace;
 use super::{BUFFER_BYTES_LOW, Holder, Share, SharedPool, WIDE_WINDOW_BYTES};
 use crate::clock::Clock;
-use crate::telemetry::metrics;
+use crate::telemetry::{event, metrics};
 use quorate_model::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
 
 /// The size from which a message counts. Smaller ones are part of the cost of a connection.
@@ -37,6 +37,7 @@ const PROGRESS_BYTES_MIN: usize = 256;
 const SAMPLE_BYTES: usize = 128;
 const BACKLOG_BYTES_MAX: usize = 256 * 1024;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pool of one node.
 pub struct Buffers {
@@ -121,6 +122,7 @@ impl Buffers {
 
     /// Follows the capacity, and disconnects the clients that keep others waiting.
     pub async fn review(self: Arc<Self>) {
+        let (mut unlogged, mut latest, mut log_at) = (0_usize, None, self.clock.now());
         loop {
             self.change(|ledger| ledger.forgive(self.clock.now()));
             let overdue = {
@@ -133,8 +135,19 @@ impl Buffers {
                     Vec::new()
                 }
             };
-            for account in overdue {
+            for account in overdue.iter().filter(|it| it.0.disconnected_for.get().is_none()) {
                 account.disconnect(Limit::BufferBytes.at((self.capacity)()));
+                (unlogged, latest) = (unlogged + 1, Some(account.holder().principal));
+            }
+            drop(overdue);
+            if let Some(principal) = latest.take_if(|_| self.clock.now() >= log_at) {
+                log_at = self.clock.now() + LOG_INTERVAL;
+                tracing::warn!(
+                    event = event::SLOW_TRANSFERS,
+                    connections = std::mem::take(&mut unlogged),
+                    ?principal,
+                    "slow clients were disconnected at the limit buffer_bytes"
+                );
             }
             tokio::time::sleep(REVIEW_INTERVAL).await;
         }

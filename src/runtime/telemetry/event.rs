@@ -370,9 +370,14 @@ events! {
     SOCKETS_UNMEASURED = "Q-315";
     /// The node has disconnected TCP clients to stay within its memory. The field `largest` names the principal that held the most,
     /// or an address whose clients had not logged in. The line appears at most every 10 s.
-    #[remedy = "Add memory, spread large uploads over time, or limit that user's MQTT and WebSocket connections. See \
+    #[remedy = "Add memory, spread large uploads over time, or limit that user's connections. See \
         [Socket buffers](../operate/sizing.md#socket-buffers)."]
     SOCKETS_FULL = "Q-316";
+    /// The node has disconnected stalled or slow clients, because others needed their memory for large messages. The field `principal`
+    /// names the latest of them. The line appears at most every 10 s.
+    #[remedy = "Add memory, or send smaller messages over slow links. See \
+        [Connections and large messages](../operate/sizing.md#connections-and-large-messages)."]
+    SLOW_TRANSFERS = "Q-317";
 
     /// The client port is open.
     #[remedy = "Nothing."]

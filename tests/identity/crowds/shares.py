@@ -104,6 +104,7 @@ async def buffers(cluster: Cluster) -> None:
         for refusal in (ending.exception() for ending in ended):
             assert isinstance(refusal, Refused) and "limit buffer_bytes" in refusal.text, repr(refusal)
         assert cluster.refusals("buffer_bytes") > before, "the disconnections were not counted"
+        cluster.until(lambda: "Q-317" in cluster.log())
         for client in held:
             client.close()
         cluster.until(lambda: cluster.metric("buffer_bytes") == cluster.metric("transfers_waiting") == 0)
