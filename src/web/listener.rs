@@ -317,9 +317,9 @@ impl Server {
                         (connection.permit().network_of(remote), response.status().as_u16());
                     tcp::log_refused_websocket(&gateway, remote, network, status);
                 }
-                // A client that repeats a refused request, or polls without a login, would keep its login slot for ever.
-                let makes_way =
-                    response.status() != StatusCode::SWITCHING_PROTOCOLS && permit.is_in_the_way();
+                // A client that repeats a refused request, or polls without a login, would keep its slot for ever.
+                let makes_way = response.status() != StatusCode::SWITCHING_PROTOCOLS
+                    && (permit.is_in_the_way() || connection.is_orphaned(&gateway));
                 let is_too_large = response.status() == StatusCode::PAYLOAD_TOO_LARGE;
                 if is_too_large {
                     connection.refuse();

@@ -28,6 +28,9 @@ const BUSY_NATIVE_BYTES: u64 = 80 * 1024;
 /// The reserve lies above the memory for connections, so that a fleet with one principal can use all of that memory.
 const RESERVE_BYTES: u64 = 24 * 1024 * 1024;
 
+/// A browser opens several connections for its requests, so an identity may exceed the limit of its role by so many of them.
+const SPARE_HTTP_CONNECTIONS: u64 = 16;
+
 /// How far the state may grow into the memory of connections before any is closed. The sessions in the reserve are state too.
 const TOLERATED_BYTES: u64 = RESERVE_BYTES / 6;
 
@@ -41,7 +44,7 @@ pub enum ConnectionKind {
     OtherSession,
     /// An MQTT session over QUIC.
     OtherQuicSession,
-    /// An HTTP connection. The limit of a role does not count it, because browsers open several.
+    /// An HTTP connection.
     Requests,
     /// The same over HTTP/2.
     ParallelRequests,
@@ -90,6 +93,8 @@ pub struct ConnectionSlot {
     admission: Arc<Admission>,
     principal: Arc<str>,
     number: u64,
+    /// The connections of the principal when this one was admitted, including it.
+    own_connections: u64,
     pub(crate) kind: ConnectionKind,
     class: ClientClass,
     /// The estimated work of the principal's unanswered commands on this node.
@@ -166,6 +171,10 @@ impl Admission {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    fn used_by(&self, principal: &str) -> u64 {
+        self.lock().by_principal.get(principal).map_or(0, |it| it.0.bytes)
+    }
+
     pub(super) fn aside_bytes(&self) -> u64 {
         self.aside_bytes.load(Ordering::Relaxed)
     }
@@ -201,6 +210,7 @@ impl Admission {
             admission: Arc::clone(self),
             principal,
             number,
+            own_connections: own.connections,
             kind,
             class: entitlement.class,
             work: Arc::clone(work),
@@ -399,16 +409,42 @@ impl GatewayContext {
         kind: ConnectionKind,
         replaces: bool,
     ) -> Result<ConnectionSlot, OpenRefused> {
-        self.try_slot(principal, self.entitlement(principal, roles), kind, replaces).map_err(
-            |exceeded| {
-                metrics::limit_exceeded(exceeded.limit);
-                OpenRefused::new(
-                    ErrorCode::TooManySessions,
-                    format!("for {principal:?}, {exceeded}"),
-                )
-            },
-        )
+        self.try_slot(principal, self.entitlement(principal, roles), kind, replaces)
+            .map_err(|exceeded| refusal(principal, exceeded))
     }
+
+    /// Counts an HTTP connection. The limit of a role does not apply if a proxy `is_shared` by many clients, because the connection
+    /// outlasts the request of its first one.
+    ///
+    /// # Errors
+    /// [`OpenRefused`], which names the limit.
+    pub fn take_http_slot(
+        &self,
+        principal: &str,
+        roles: &[String],
+        kind: ConnectionKind,
+        is_shared: bool,
+    ) -> Result<ConnectionSlot, OpenRefused> {
+        let entitlement = self.entitlement(principal, roles);
+        let most = entitlement.limits.connections.filter(|_| !is_shared).unwrap_or(u64::MAX);
+        let within_role = |slot: ConnectionSlot| {
+            let most = most.saturating_add(SPARE_HTTP_CONNECTIONS);
+            Limit::RoleConnections.check_at(slot.own_connections as usize, most).map(|()| slot)
+        };
+        self.try_slot(principal, entitlement, kind, false)
+            .and_then(within_role)
+            .map_err(|exceeded| refusal(principal, exceeded))
+    }
+
+    /// The estimated memory of a principal's connections to this node.
+    pub(crate) fn connection_bytes_of(&self, principal: &str) -> u64 {
+        self.admission.used_by(principal)
+    }
+}
+
+fn refusal(principal: &str, exceeded: Exceeded) -> OpenRefused {
+    metrics::limit_exceeded(exceeded.limit);
+    OpenRefused::new(ErrorCode::TooManySessions, format!("for {principal:?}, {exceeded}"))
 }
 
 #[cfg(test)]

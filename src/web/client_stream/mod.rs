@@ -54,6 +54,8 @@ pub(super) struct ClientConnection {
     first_request: SetOnce<()>,
     /// Counts it for the principal of its first request.
     slot: OnceLock<ConnectionSlot>,
+    /// The session of its latest request that had one.
+    session: Mutex<Option<SessionId>>,
     gives_way: Arc<Notify>,
     retired: Notify,
     _placement: Placement,
@@ -77,6 +79,7 @@ impl ClientConnection {
             is_http2: AtomicBool::new(false),
             first_request: SetOnce::new(),
             slot: OnceLock::new(),
+            session: Mutex::default(),
             gives_way: Arc::default(),
             retired: Notify::new(),
             _placement: Placement::default(),
@@ -142,6 +145,7 @@ impl ClientConnection {
         gateway: &GatewayContext,
         session: SessionId,
     ) -> Result<(), Problem> {
+        *self.session() = Some(session);
         let (is_first, is_http2) =
             (self.slot.get().is_none(), self.is_http2.load(Ordering::Relaxed));
         // A proxy reuses a connection for one client after the other.
@@ -161,7 +165,8 @@ impl ClientConnection {
                 true => ConnectionKind::ParallelRequests,
                 false => ConnectionKind::Requests,
             };
-            let slot = gateway.take_slot(principal, roles, kind, false);
+            let slot =
+                gateway.take_http_slot(principal, roles, kind, self.permit.network().is_none());
             let slot = slot.inspect_err(|_| self.refuse())?;
             if is_http2 {
                 self.permit.socket().keep(0);
@@ -170,6 +175,17 @@ impl ClientConnection {
             self.slot.get_or_init(|| slot).ends_by(gateway, move || gives_way.notify_one());
         }
         Ok(())
+    }
+
+    /// Whether the session of the connection has ended, as after a revocation, and no later request has had another one. The
+    /// connection of a proxy serves other clients too.
+    pub(super) fn is_orphaned(&self, gateway: &GatewayContext) -> bool {
+        let session = self.session().filter(|_| self.permit.network().is_some());
+        session.is_some_and(|id| gateway.replication.shared_view().session(id).is_none())
+    }
+
+    fn session(&self) -> MutexGuard<'_, Option<SessionId>> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Completes when the node needs the memory of the connection.

@@ -149,6 +149,30 @@ async def http_connections(cluster: Cluster) -> None:
         cluster.quorate("security", "revoke", "app:ann")
 
 
+async def role_http_connections(cluster: Cluster) -> None:
+    """An operator can limit, find and remove a user who holds HTTP connections."""
+
+    def status(web: HTTPConnection, name: str) -> tuple[int, bytes]:
+        web.request("GET", "/v1/topics/missing", headers={"Authorization": cluster.authorization(name)})
+        response = web.getresponse()
+        return response.status, response.read()
+
+    cluster.apply('limit each identity with role "USER" to 2 connections')
+    with ExitStack() as kept:
+        port = cluster.port("web_listen", 0)
+        held = [kept.enter_context(closing(HTTPConnection("127.0.0.1", port, timeout=60))) for _ in range(20)]
+        assert {status(web, "ann")[0] for web in held[:18]} == {404}
+        code, text = status(held[18], "ann")
+        assert code == 503 and b"limit role_connections" in text, text
+        assert status(held[19], "bob")[0] == 404
+        rows = map(json.loads, cluster.quorate("sessions", "usage", "--json").splitlines())
+        assert next(row["principal"] for row in rows if row["resource"] == "connection_memory") == "app:ann"
+        cluster.quorate("security", "revoke", "app:ann")
+        for web in held[:18]:
+            assert status(web, "ann")[0] in (401, 429) and web.sock is None, "the connection has stayed open"
+        assert status(held[19], "bob")[0] == 404 and held[19].sock is not None
+
+
 async def taken_lock(cluster: Cluster) -> None:
     """The program would end by itself long before the next regular renewal of its lease."""
     holder = [cluster.program, "locks", cluster.profile("backend", 0), "run", "writer:a", "--reconnect-timeout", "3600"]
@@ -161,6 +185,7 @@ async def taken_lock(cluster: Cluster) -> None:
 
 CHECKS: Checks = {
     "http_connections": (http_connections, {"limits_connections": str(CONNECTIONS)}),
+    "role_http_connections": (role_http_connections, {}),
     "taken_lock": (taken_lock, {}),
     "role_connections": (role_connections, {}),
     "unlimited_writes": (unlimited_writes, {"limits_publish_rate_max": str(RATE)}),

@@ -12,19 +12,20 @@ use quorate_protocol::read::Answer;
 
 /// The principals that are listed for each resource.
 const LISTED_MAX: usize = 5;
-const RESOURCES: [&str; 9] = [
+const RESOURCES: [&str; 10] = [
     "connections",
     "detached_sessions",
     "session_bytes",
     "shared_subscriptions",
     "shared_overlap",
     "mqtt_topics",
+    "connection_memory",
     "buffer_bytes",
     "request_bytes",
     "socket_bytes",
 ];
 
-/// Looks at the principals that have sessions. The buffers, requests and sockets cover only this node.
+/// Looks at the principals that have sessions. The memory of connections, buffers, requests and sockets covers only this node.
 pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<Answer, Answer> {
     let sessions = view.sessions();
     let mut rankings = RESOURCES.map(|resource| (resource, 0, BTreeSet::new()));
@@ -38,6 +39,7 @@ pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<A
             members as usize,
             overlap as usize,
             view.topics().of_messages().count_of(principal),
+            context.connection_bytes_of(principal) as usize,
             context.buffers.used_by(principal) as usize,
             context.permits.request_bytes.used_by(principal) as usize,
             context.sockets.used_by(principal) as usize,
