@@ -18,7 +18,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 const CLIENT_TIME: Duration = Duration::from_millis(500);
 
 impl GatewayContext {
-    /// Awaits a step of a login that depends on the client alone.
+    /// Awaits a step of a login that depends on the client alone. A slow client stays without a slot for its further steps.
     pub async fn await_client<T>(
         &self,
         permit: Option<&ConnectionPermit>,
@@ -34,9 +34,7 @@ impl GatewayContext {
             })
             .await
         };
-        let result = beside(step, making_way).await;
-        permit.take_login_slot_back();
-        result
+        beside(step, making_way).await
     }
 
     /// Awaits the answer to a message that may log its connection in.

@@ -278,14 +278,6 @@ impl ConnectionPermit {
         }
     }
 
-    /// Undoes [`Self::give_up_login_slot`], even if the address has no free slot now.
-    pub fn take_login_slot_back(&self) {
-        let mut cover = self.cover();
-        if cover.take().is_some() {
-            self.count_as(true);
-        }
-    }
-
     /// The network of the connection's login slot, if half of that network's slots are taken.
     fn crowded_network(&self) -> Option<IpAddr> {
         let limits = &self.connection_limits;

@@ -27,6 +27,7 @@ STALLED_BEGINNINGS = [
     ("mqtt_listen", b"\x10\x20"),
     ("web_listen", b"GET /v1/topics/news HTTP/1.1\r\n"),
     ("web_listen", b"POST /v1/tickets HTTP/1.1\r\nHost: HOST\r\nContent-Length: 9\r\n\r\n{"),
+    ("web_listen", b"POST /v1/tickets HTTP/1.1\r\nPAUSEHost: HOST\r\nContent-Length: 9\r\n\r\n{"),
     (
         "web_listen",
         b"GET /v1/ws HTTP/1.1\r\nHost: HOST\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
@@ -165,9 +166,10 @@ async def stalled_logins(cluster: Cluster) -> None:
         address = ("127.0.0.1", cluster.port(protocol, 0))
         with ExitStack() as crowd, closing(Mqtt(cluster, "ann")) as neighbour:
             links = [crowd.enter_context(socket.create_connection(address)) for _ in range(STALLED)]
-            for link in links:
-                link.send(beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])))
-            await asyncio.sleep(0.5)
+            for part in beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])).split(b"PAUSE"):
+                for link in links:
+                    link.send(part)
+                await asyncio.sleep(1.5)
             await neighbour.log_in()
             states = {link.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] for link in links}
             assert states == {ESTABLISHED}, f"the neighbour has waited for the timeout of {beginning!r}"
