@@ -496,6 +496,19 @@ mod tests {
     }
 
     #[test]
+    fn the_parallel_uploads_of_a_quick_user_pass_a_crowd_one_after_the_other() {
+        let pool = pool();
+        let request = |user: usize| account(&pool, user, EndUser).request(MESSAGE_BYTES_MAX);
+        let mut crowd: Vec<_> = (0..100).map(request).collect();
+        let parallel = [100; 3].map(request);
+        // The first two of the crowd beyond the pool have the express room.
+        crowd.remove(15);
+        for mut upload in parallel {
+            assert!(upload.is_granted());
+        }
+    }
+
+    #[test]
     fn a_medium_message_passes_a_crowd_of_large_ones() {
         let pool = Buffers::new(Clock::system(), || 32 << 20);
         let request = |user: usize, bytes| {

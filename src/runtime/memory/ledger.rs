@@ -148,11 +148,21 @@ impl Ledger {
                 .push_back(Arc::clone(&holder.principal));
             VecDeque::new()
         });
-        if queue.is_empty() && holder.class == ClientClass::EndUser {
-            self.express.join(id, bytes);
-        }
         queue.push_back(id);
+        self.offer_express(&holder);
         id
+    }
+
+    /// Only an end user's first waiting requests compete for the express room, so more of them gain nothing.
+    fn offer_express(&mut self, Holder { class, principal }: &Holder) {
+        for is_large in [false, true].into_iter().filter(|_| *class == ClientClass::EndUser) {
+            let queue = self.waiting.get(&((*class, is_large), Arc::clone(principal)));
+            if let Some(&id) = queue.and_then(VecDeque::front)
+                && let Some(lease) = self.leases.get(&id)
+            {
+                self.express.join(id, lease.bytes);
+            }
+        }
     }
 
     /// Counts bytes that are already in memory, unless another lease has the same allocation.
@@ -213,6 +223,7 @@ impl Ledger {
                 self.usage.remove(&holder, bytes);
                 if self.has_waiting() {
                     self.express.record(&holder.principal, since, now);
+                    self.offer_express(&holder);
                 }
             }
             State::Held { payload: Some(key), .. } => {
