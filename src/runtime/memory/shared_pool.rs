@@ -45,6 +45,11 @@ impl SharedPool {
     }
 
     #[must_use]
+    pub fn used(&self) -> u64 {
+        self.lock().total
+    }
+
+    #[must_use]
     pub fn used_by(&self, principal: &str) -> u64 {
         self.lock().by_principal.get(principal).copied().unwrap_or(0)
     }

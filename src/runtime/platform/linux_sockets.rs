@@ -3,6 +3,7 @@
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd as _};
+use std::time::Duration;
 
 use rustix::net::{
     AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType, ipproto,
@@ -14,6 +15,8 @@ use super::SocketUsage;
 /// Setting the size of a buffer stops the kernel's tuning. This option of Linux 5.14 stops or resumes it at any size.
 const SO_BUF_LOCK: i32 = 72;
 const SOCK_RCVBUF_LOCK: u64 = 2;
+/// The position of `tcpi_min_rtt` in a `tcp_info`.
+const MIN_RTT_AT: usize = 148;
 const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: u32 = 72;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -68,6 +71,14 @@ pub fn fix_receive_buffer(socket: impl AsFd, bytes: u64, window_bytes: u64) -> i
 pub fn tune_receive_buffer(socket: impl AsFd, is_tuned: bool) -> io::Result<()> {
     let locks = if is_tuned { 0 } else { SOCK_RCVBUF_LOCK };
     set_option(&socket, uapi::c::SOL_SOCKET, SO_BUF_LOCK, locks)
+}
+
+/// The shortest round trip that a connection has seen.
+pub fn round_trip(socket: impl AsFd) -> Option<Duration> {
+    let (fd, mut info) = (socket.as_fd().as_raw_fd(), [0_u8; MIN_RTT_AT + 4]);
+    uapi::getsockopt(fd, uapi::c::IPPROTO_TCP, uapi::c::TCP_INFO, &mut info[..]).ok()?;
+    let micros = field(&info, MIN_RTT_AT).map(u32::from_ne_bytes).filter(|it| *it != u32::MAX)?;
+    Some(Duration::from_micros(micros.into()))
 }
 
 fn set_option(socket: &impl AsFd, level: i32, name: i32, value: u64) -> io::Result<()> {
@@ -223,6 +234,7 @@ mod tests {
         assert!((20_000..40_000).contains(&usage.input_bytes), "{usage:?}");
         assert!(listed(SocketAddr::new([127, 0, 0, 2].into(), address.port())).is_empty());
         assert_eq!((usage.is_in_backlog, unread_bytes(&served)), (false, 20_000));
+        assert!(round_trip(&served).is_some_and(|it| !it.is_zero() && it.as_secs() == 0));
         assert!(machine_socket_bytes().is_some() && backlog_max().is_some());
 
         io::Read::read_exact(&mut served, &mut [0; 20_000]).unwrap();

@@ -74,6 +74,10 @@ pub fn tune_receive_buffer(_socket: impl AsFd, _is_tuned: bool) -> io::Result<()
     Err(io::ErrorKind::Unsupported.into())
 }
 
+pub fn round_trip(_socket: impl AsFd) -> Option<std::time::Duration> {
+    None
+}
+
 pub fn peek_socket(_socket: impl AsFd, _buffer: &mut [u8]) -> &[u8] {
     &[]
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::receive_buffer::WIDE_BYTES;
+use super::input_pool::WIDE_BYTES;
 use super::socket::Socket;
 use super::{NARROW_BYTES, SocketMemory, lock};
 use quorate_runtime::entropy::HashMap;
@@ -70,7 +70,7 @@ impl Measurement {
             }
             let (has_input, is_known) = (usage.input_bytes > 0, socket.is_known());
             if is_known {
-                let most = if socket.begins_narrow { NARROW_BYTES } else { WIDE_BYTES };
+                let most = if socket.input.is_some() { NARROW_BYTES } else { WIDE_BYTES };
                 measurement.unfilled_bytes += most.saturating_sub(usage.input_bytes);
             }
             let usage =

@@ -9,6 +9,7 @@
 
 mod departures;
 mod giving_way;
+mod input_pool;
 mod login_load;
 mod measurement;
 mod output_credit;
@@ -25,11 +26,12 @@ use std::thread::Thread;
 
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use self::input_pool::InputPool;
 pub(super) use self::login_load::LARGE_LOGIN_BYTES;
 use self::login_load::LoginLoad;
 use self::output_credit::OutputCredit;
-use self::receive_buffer::InputPool;
 pub(super) use self::receive_buffer::{NARROW_BYTES, narrow_connections_of};
 pub(super) use self::socket::Login;
 use self::socket::Socket;
@@ -68,6 +70,17 @@ impl SocketMemory {
         lock(&self.awaited).push(sender);
         self.wake_review();
         async { drop(measured.await) }
+    }
+
+    /// Takes receive buffers back from idle clients until the pool is no longer scarce.
+    fn reclaim_input(&self, now: Instant) {
+        if !self.input.is_scarce() {
+            return;
+        }
+        let sockets: Vec<_> = lock(&self.by_cookie).values().cloned().collect();
+        for socket in sockets.iter().take_while(|_| self.input.is_scarce()) {
+            socket.with_input(|input| input.give_back(socket, now));
+        }
     }
 
     fn socket(&self, cookie: u64) -> Option<Arc<Socket>> {

@@ -1,34 +1,34 @@
 //! Keeps the receive buffer of a TCP socket within memory that the node has reserved, because a client can fill it at any moment.
 //!
-//! Each buffer begins narrow. A sender gets a wide one from a shared pool, and keeps it as long as the connection: TCP cannot take
-//! a window back, and would drop the input. Without room in that pool, a buffer follows the reservation of a large message.
+//! Each buffer begins narrow. A sender gets a wide one from a shared pool. TCP cannot take a window back without dropping input,
+//! so only idle clients return memory, and only while the pool is scarce. Without a share of the pool, a buffer follows the
+//! reservation of a large message.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::Instant;
 
+use super::input_pool::{Claim, InputPool, WIDE_BYTES};
 use super::socket::Socket;
-use quorate_domain::limits::FairShare;
 use quorate_runtime::clock::Clock;
-use quorate_runtime::memory::{Share, SharedPool};
+use quorate_runtime::memory::Share;
 use quorate_runtime::platform;
 
 pub(in crate::tcp) const NARROW_BYTES: u64 = 16 * 1024;
-/// The kernel's default, from which it grows a buffer as the link requires.
-pub(super) const WIDE_BYTES: u64 = 128 * 1024;
 /// A client that sends so much within [`PERIOD`] has filled a narrow window, or is busy.
 const STEP_BYTES: u64 = 8 * 1024;
 const BUSY_BYTES: u64 = 64 * 1024;
 const PERIOD: Duration = Duration::from_secs(2);
 /// The most that a buffer grows for one message. The default of `net.core.rmem_max` allows little more.
 const MESSAGE_BYTES_MAX: u64 = 384 * 1024;
-/// Larger segments show a local link, on which a narrow buffer is fast. Once a sender has seen a wide window, it builds whole
-/// segments, and would wait for a timer before each part that fits into the narrow one.
-const SEGMENT_BYTES_MAX: u32 = 1_500;
+/// The time after which a client that has sent little is idle.
+const IDLE_TIME: Duration = Duration::from_secs(3);
+/// A narrow buffer that was wide still takes one packet of the former window. On a shorter link, that packet can have 64 KiB,
+/// so such a client keeps its first share. It also loses little without one.
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(3);
 
 /// Lets the connections of a listener begin with a narrow buffer, so that not even their handshake offers more.
 pub(in crate::tcp) fn narrow_connections_of(listener: &TcpSocket) {
@@ -38,40 +38,18 @@ pub(in crate::tcp) fn narrow_connections_of(listener: &TcpSocket) {
     let _keeps_the_default = tune().and_then(narrow).and_then(|()| tune());
 }
 
-/// The memory for wide buffers.
-#[derive(Debug, Default)]
-pub(super) struct InputPool {
-    shares: SharedPool,
-    capacity: AtomicU64,
-}
-
-impl InputPool {
-    /// `limit_bytes` is the present limit of all sockets, which falls as the state grows.
-    pub(super) fn resize(&self, node_bytes: u64, limit_bytes: u64) {
-        self.capacity.store((node_bytes / 8).min(limit_bytes / 2), Ordering::Relaxed);
-    }
-
-    /// Clients that are not busy can fill only the first quarter.
-    fn take(&self, socket: &Socket, bytes: u64, is_busy: bool) -> Option<Share> {
-        let capacity = self.capacity.load(Ordering::Relaxed);
-        let size = match is_busy {
-            true => FairShare::within(capacity).with_unit(WIDE_BYTES),
-            false => FairShare::new(capacity / 4, 0),
-        };
-        self.shares.take(size, &socket.account()?.holder(), bytes)
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct ReceiveBuffer {
-    shares: Vec<Share>,
+    /// The first one has [`WIDE_BYTES`].
+    shares: Vec<(Claim, Share)>,
     shared_bytes: u64,
     /// Whether the kernel may grow the buffer.
     is_tuned: bool,
     /// The part of the buffer that the reservation of a message covers.
     message_bytes: u64,
-    /// The input since the last review of the size.
+    /// The input since the last review of the size, and the time of that review.
     step_bytes: u64,
+    stepped_at: Option<Instant>,
     /// The end of the present period, and its input.
     period: Option<(Instant, u64)>,
 }
@@ -86,20 +64,22 @@ impl ReceiveBuffer {
         let has_reservation = self.message_bytes > 0;
         self.follow_message(socket, bytes);
         self.step_bytes += bytes;
-        if self.is_tuned {
-            if self.step_bytes >= BUSY_BYTES {
-                self.step_bytes = 0;
-                let _is_closed = self.pay_for_growth(socket, pool);
-            }
-        } else if self.step_bytes >= STEP_BYTES {
-            let step_bytes = std::mem::take(&mut self.step_bytes);
-            // One large message does not make a client busy.
-            let sent_bytes =
-                if has_reservation { STEP_BYTES } else { self.sent_in_period(step_bytes, bytes) };
-            if sent_bytes >= STEP_BYTES {
-                let _is_closed = self.widen(socket, pool, sent_bytes >= BUSY_BYTES);
-            }
+        if self.step_bytes < if self.is_tuned { BUSY_BYTES } else { STEP_BYTES } {
+            return;
         }
+        let (step_bytes, now) = (std::mem::take(&mut self.step_bytes), Clock::system().now());
+        self.stepped_at = Some(now);
+        let _is_closed = if self.is_tuned {
+            self.pay_for_growth(socket, pool)
+        } else if has_reservation {
+            // One large message does not make a client busy.
+            self.widen(socket, pool, false)
+        } else {
+            match self.sent_in_period(step_bytes, bytes, now) {
+                ..STEP_BYTES => Ok(()),
+                sent_bytes => self.widen(socket, pool, sent_bytes >= BUSY_BYTES),
+            }
+        };
     }
 
     /// Gives a narrow buffer room for the rest of a reserved message, after `read_bytes` more of it.
@@ -110,17 +90,26 @@ impl ReceiveBuffer {
         let expected_bytes = socket.expected_after(read_bytes).min(MESSAGE_BYTES_MAX);
         let bytes = expected_bytes - expected_bytes % STEP_BYTES;
         if std::mem::replace(&mut self.message_bytes, bytes) != bytes {
-            let size = NARROW_BYTES + bytes;
-            // The kernel rounds each window up, so the last ones would overflow a buffer that had no slack.
-            let _is_closed = socket.with(|stream| match is_local(stream) {
-                true => Ok(()),
-                false => platform::fix_receive_buffer(&*stream, size, size / 2),
-            });
+            let _is_closed = socket.with(|stream| fix_narrow(stream, bytes));
         }
     }
 
-    fn sent_in_period(&mut self, step_bytes: u64, last_bytes: u64) -> u64 {
-        let now = Clock::system().now();
+    /// Returns what an idle client can spare. If it then sends much at once, the kernel drops a part, which TCP sends again.
+    pub(super) fn give_back(&mut self, socket: &Socket, now: Instant) {
+        let kept = self.shares.first().map_or(0, |it| usize::from(!it.0.is_returnable));
+        let is_idle = self.stepped_at.is_some_and(|at| now >= at + IDLE_TIME);
+        if self.shares.len() == kept || !is_idle || socket.unread_bytes() > 0 {
+            return;
+        }
+        self.shares.truncate(kept);
+        (self.shared_bytes, self.is_tuned) = (kept as u64 * WIDE_BYTES, false);
+        let _is_closed = socket.with(|stream| match kept {
+            0 => fix_narrow(stream, 0),
+            _ => platform::fix_receive_buffer(&*stream, WIDE_BYTES, WIDE_BYTES),
+        });
+    }
+
+    fn sent_in_period(&mut self, step_bytes: u64, last_bytes: u64, now: Instant) -> u64 {
         // The earlier bytes of a first step may be hours old.
         let (end, sent_bytes) = match self.period {
             Some((end, before)) if now < end => (end, before + step_bytes),
@@ -130,9 +119,11 @@ impl ReceiveBuffer {
         sent_bytes
     }
 
-    /// A buffer whose growth was refused earlier doubles.
+    /// A buffer that is wide already, but whose growth was stopped, doubles.
     fn widen(&mut self, socket: &Socket, pool: &InputPool, is_busy: bool) -> io::Result<()> {
-        if !self.take(socket, pool, self.shared_bytes.max(WIDE_BYTES), is_busy) {
+        let is_far = || socket.with(|it| Ok(platform::round_trip(&*it) >= Some(FAR_ROUND_TRIP)));
+        let claim = Claim { is_busy, is_returnable: self.shared_bytes > 0 || is_far()? };
+        if !self.take(socket, pool, self.shared_bytes.max(WIDE_BYTES), claim) {
             return Ok(());
         }
         (self.is_tuned, self.message_bytes) = (true, 0);
@@ -144,23 +135,34 @@ impl ReceiveBuffer {
 
     fn pay_for_growth(&mut self, socket: &Socket, pool: &InputPool) -> io::Result<()> {
         let size = socket.with(|stream| SockRef::from(&*stream).recv_buffer_size())? as u64;
-        if size <= self.shared_bytes || self.take(socket, pool, size - self.shared_bytes, true) {
+        let growth = size.saturating_sub(self.shared_bytes);
+        let claim = Claim { is_busy: true, is_returnable: true };
+        if growth == 0 || self.take(socket, pool, growth, claim) {
             return Ok(());
         }
         self.is_tuned = false;
         socket.with(|it| platform::fix_receive_buffer(&*it, self.shared_bytes, self.shared_bytes))
     }
 
-    fn take(&mut self, socket: &Socket, pool: &InputPool, bytes: u64, is_busy: bool) -> bool {
-        let Some(share) = pool.take(socket, bytes, is_busy) else { return false };
-        self.shares.push(share);
+    fn take(&mut self, socket: &Socket, pool: &InputPool, bytes: u64, claim: Claim) -> bool {
+        let share = socket.account().and_then(|it| pool.take(&it.holder(), bytes, claim));
+        let Some(share) = share else { return false };
+        self.shares.push((claim, share));
         self.shared_bytes += bytes;
         true
     }
 }
 
-fn is_local(stream: &TcpStream) -> bool {
-    SockRef::from(stream).tcp_mss().is_ok_and(|bytes| bytes > SEGMENT_BYTES_MAX)
+/// A sender that has seen a wide window builds whole segments, and waits for a timer if a window is smaller than one of them.
+/// Loopback has very large segments and is fast with a narrow buffer, so that buffer never changes.
+fn fix_narrow(stream: &TcpStream, further_bytes: u64) -> io::Result<()> {
+    let segment_bytes = u64::from(SockRef::from(stream).tcp_mss()?);
+    if segment_bytes > NARROW_BYTES {
+        return Ok(());
+    }
+    let size = NARROW_BYTES.max(3 * segment_bytes) + further_bytes;
+    // The kernel rounds each window up, so the last ones would overflow a buffer that had no slack.
+    platform::fix_receive_buffer(stream, size, size / 2)
 }
 
 #[cfg(test)]
@@ -239,6 +241,8 @@ mod tests {
         }
         let wide = greedy.iter().map(Link::size).filter(|size| *size > NARROW_BYTES).sum::<u64>();
         assert!((2 << 20..=6 << 20).contains(&wide), "{wide} bytes");
+        memory.reclaim_input(Clock::system().now() + IDLE_TIME);
+        assert!(memory.input.shares.used() <= 3 << 20);
         for (name, class) in [("ann", EndUser), ("service", Backend)] {
             let mut link = Link::open(&memory, name, class).await;
             link.transfer(MIB / 4).await;
@@ -246,6 +250,21 @@ mod tests {
         }
         drop(greedy);
         assert_eq!(memory.input.shares.used_by("greedy"), 0);
+    }
+
+    #[tokio::test]
+    async fn a_grown_buffer_shrinks_only_when_it_is_idle_and_the_pool_is_scarce() {
+        let memory = memory(1_000);
+        let mut link = Link::open(&memory, "ann", EndUser).await;
+        link.transfer(16 * MIB).await;
+        let (grown, now) = (link.size(), Clock::system().now());
+        memory.reclaim_input(now + IDLE_TIME);
+        memory.input.resize(8 * WIDE_BYTES, u64::MAX);
+        memory.reclaim_input(now);
+        assert!(grown > WIDE_BYTES && link.size() == grown);
+        memory.reclaim_input(now + IDLE_TIME);
+        assert_eq!([link.size(), memory.input.shares.used()], [WIDE_BYTES; 2]);
+        link.transfer(MIB).await;
     }
 
     #[tokio::test]

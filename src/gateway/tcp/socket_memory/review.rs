@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::departures::Departures;
 use super::giving_way::{self, Holding};
 use super::measurement::{Large, Measurement};
@@ -26,6 +28,7 @@ const MARGIN_BYTES_MIN: u64 = 32 * 1024 * 1024;
 const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The sockets may take this much of a whole margin while clients learn why they are disconnected.
 const TOLERATED_BYTES: u64 = 32 * 1024 * 1024;
+const RECLAIMING_PAUSE: Duration = Duration::from_millis(500);
 
 struct Review {
     memory: Arc<SocketMemory>,
@@ -43,6 +46,7 @@ struct Review {
     reserved_bytes: u64,
     /// The measured output, and the position in all output at that time. `None` while the measurement fails.
     output: Option<(u64, u64)>,
+    reclaimed_at: Option<Instant>,
     has_warned: bool,
 }
 
@@ -63,6 +67,7 @@ pub(super) fn start(context: &GatewayContext) {
         reserved_bytes: 0,
         backlog_max: platform::backlog_max().unwrap_or(usize::MAX),
         output: None,
+        reclaimed_at: None,
         has_warned: false,
     };
     let (memory, mut stop) = (Arc::clone(&context.sockets), context.supervisor.stop_signal());
@@ -123,6 +128,10 @@ impl Review {
         );
         metrics::socket_memory(self.memory.bytes(), reading.limit_bytes);
         let (now, pause) = (self.clock.now(), self.schedule.pause(reading));
+        if self.reclaimed_at.is_none_or(|at| now >= at + RECLAIMING_PAUSE) {
+            self.reclaimed_at = Some(now);
+            self.memory.reclaim_input(now);
+        }
         self.departures.tidy(now).map_or(pause, |due| due.min(pause))
     }
 

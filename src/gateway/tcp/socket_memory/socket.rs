@@ -10,6 +10,7 @@ use std::task::Poll;
 
 use tokio::net::TcpStream;
 
+use super::receive_buffer::ReceiveBuffer;
 use super::{LARGE_LOGIN_BYTES, lock};
 use crate::tcp::{FirstBytes, proxy_protocol};
 use quorate_domain::limits::{ClientClass, Exceeded};
@@ -28,7 +29,8 @@ const BLOCKED_BYTES: u64 = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) number: u64,
-    pub(super) begins_narrow: bool,
+    /// `None` if the system cannot keep it narrow.
+    pub(super) input: Option<Mutex<ReceiveBuffer>>,
     /// `None` if the stream could not move to its worker.
     pub(super) stream: Mutex<Option<TcpStream>>,
     pub(super) client: Mutex<(IpAddr, Option<SocketAccount>)>,
@@ -129,6 +131,12 @@ impl Socket {
     /// Counts input, and returns the bytes of a large message that have their reservation and are still to come.
     pub(super) fn expected_after(&self, bytes: u64) -> u64 {
         lock(&self.client).1.as_ref().map_or(0, |it| it.expected_after(bytes))
+    }
+
+    pub(super) fn with_input(&self, call: impl FnOnce(&mut ReceiveBuffer)) {
+        if let Some(input) = &self.input {
+            call(&mut lock(input));
+        }
     }
 
     pub(super) fn with<T>(

@@ -32,8 +32,6 @@ const UNSENT_BYTES_MAX: u32 = 16 * 1024;
 #[derive(Debug)]
 pub struct MeteredStream {
     socket: Arc<Socket>,
-    /// `None` if the system cannot keep it narrow.
-    input: Option<ReceiveBuffer>,
     memory: Arc<SocketMemory>,
     cookie: Option<u64>,
     mode: Mode,
@@ -53,7 +51,7 @@ impl MeteredStream {
         let (cookie, input) = (platform::socket_cookie(&stream), ReceiveBuffer::of(&stream));
         let socket = Arc::new(Socket {
             number: memory.accepted.fetch_add(1, Ordering::Relaxed),
-            begins_narrow: input.is_some(),
+            input: input.map(Mutex::new),
             stream: Mutex::new(Some(stream)),
             client: Mutex::new((address, None)),
             is_leaving: AtomicBool::new(false),
@@ -65,7 +63,6 @@ impl MeteredStream {
         lock(&memory.by_cookie).extend(cookie.map(|cookie| (cookie, Arc::clone(&socket))));
         Self {
             socket,
-            input,
             memory: Arc::clone(memory),
             cookie,
             mode: Mode::Free,
@@ -229,11 +226,11 @@ impl AsyncRead for MeteredStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let Self { socket, input, memory, .. } = &mut *self;
-        input.iter_mut().for_each(|input| input.follow_message(socket, 0));
+        let Self { socket, memory, .. } = &*self;
+        socket.with_input(|input| input.follow_message(socket, 0));
         let read = socket.poll(|stream| stream.poll_read(context, buffer));
-        if let (Some(input), bytes @ 1..) = (input, buffer.filled().len() - before) {
-            input.count(socket, &memory.input, bytes as u64);
+        if let bytes @ 1.. = buffer.filled().len() - before {
+            socket.with_input(|input| input.count(socket, &memory.input, bytes as u64));
         }
         if !self.is_known {
             self.count_for_login(buffer.filled().get(before..).unwrap_or_default());
