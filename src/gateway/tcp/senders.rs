@@ -77,6 +77,7 @@ impl Senders {
         &mut self,
         address: Option<IpAddr>,
         credentials: u64,
+        is_proven: bool,
         now: Instant,
     ) -> bool {
         let lives = now.duration_since(self.halved_at).div_duration_f32(HALF_LIFE) as u32;
@@ -91,8 +92,12 @@ impl Senders {
         let is_address_busy = address.is_some_and(|it| self.by_address.count(it));
         self.rare_excess += if is_busy { -1 } else { 1 };
         self.rare_excess = self.rare_excess.clamp(-EXCESS_MAX, EXCESS_MAX);
-        // If most credentials are rare, they may be made up for each request.
-        self.large_excess > 0 && (is_busy || is_address_busy && self.rare_excess > 0)
+        // If most credentials are rare, they may be made up for each request, and proven ones then belong to a neighbour.
+        let is_suspect = match self.rare_excess > 0 {
+            true => !is_proven && (is_busy || is_address_busy),
+            false => is_busy,
+        };
+        self.large_excess > 0 && is_suspect
     }
 }
 
@@ -108,13 +113,15 @@ mod tests {
         let mut senders = Senders::new(now);
         let mut last = [false; 3];
         for number in 0..20_000 {
-            last[0] = senders.count(here, number % credentials, now);
+            last[0] = senders.count(here, number % credentials, credentials < 1_000, now);
             if number % 2_000 == 1_999 {
-                [last[1], last[2]] = [here, there].map(|it| senders.count(it, u64::MAX, now));
+                [last[1], last[2]] =
+                    [here, there].map(|it| senders.count(it, u64::MAX, false, now));
             }
         }
+        assert!(!senders.count(here, u64::MAX - 1, true, now), "a known neighbour is blamed");
         assert!(senders.by_credentials.counts.len() <= 2 * HALF_LIFE_REQUESTS);
-        assert!(!senders.count(here, 0, now + 20 * HALF_LIFE), "the flood is not forgotten");
+        assert!(!senders.count(here, 0, false, now + 20 * HALF_LIFE), "the flood is not forgotten");
         last
     }
 
@@ -124,7 +131,7 @@ mod tests {
         let mut senders = Senders::new(now);
         for _ in 0..100 {
             (0..10).for_each(|_| senders.count_small());
-            assert!(!senders.count(None, 1, now));
+            assert!(!senders.count(None, 1, false, now));
         }
     }
 

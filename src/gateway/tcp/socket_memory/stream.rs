@@ -123,8 +123,13 @@ impl MeteredStream {
                 self.is_large_login = true;
                 self.memory.logins.count_login(true);
             }
-        } else if !self.is_large_login {
+            return;
+        }
+        if !self.is_large_login {
             self.memory.logins.count_login(false);
+        }
+        if let Some(digest) = self.socket.credentials.get() {
+            lock(&self.memory.proven).insert(*digest);
         }
     }
 
