@@ -28,7 +28,7 @@ impl Balance {
             state_bytes: self.budget.state_bytes(),
             connection_bytes: self.admission.bytes()
                 + self.admission.aside_bytes()
-                + self.sockets.bytes(),
+                + self.sockets.charged_bytes(),
             reader_bytes: self.budget.used(),
         };
         self.plan.divide(&self.limits, usage)

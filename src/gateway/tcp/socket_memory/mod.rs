@@ -5,7 +5,7 @@
 //! disconnected.
 //!
 //! Some memory in the process belongs to no pool: connections that have not logged in, and the buffers of libraries for TLS, HTTP
-//! and WebSocket. It counts here too, but only to choose who gives way when the measured memory is full.
+//! and WebSocket. It is estimated here, so that the pools leave room for it, and to choose who gives way when the memory is full.
 
 mod departures;
 mod giving_way;
@@ -48,6 +48,7 @@ pub(crate) struct SocketMemory {
     by_cookie: Mutex<HashMap<u64, Arc<Socket>>>,
     by_principal: Mutex<HashMap<Arc<str>, u64>>,
     bytes: AtomicU64,
+    process_bytes: AtomicU64,
     accepted: AtomicU64,
     pub(super) logins: LoginLoad,
     proven: Mutex<Proven>,
@@ -59,8 +60,13 @@ pub(crate) struct SocketMemory {
 
 impl SocketMemory {
     /// The measured memory beyond the estimates of the connections.
-    pub(crate) fn bytes(&self) -> u64 {
+    fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The same with the memory in the process that belongs to no pool.
+    pub(crate) fn charged_bytes(&self) -> u64 {
+        self.bytes() + self.process_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn used_by(&self, principal: &str) -> u64 {

@@ -24,10 +24,10 @@ const RECORD_BYTES: u64 = 4 * 1024;
 /// The sockets may take this much from the margin of the node's memory, so that 500 uploads can wait beside a full state.
 const LIMIT_BYTES_LOW: u64 = 80 * 1024 * 1024;
 /// The part of the margin that they leave free, and the limit if even that part is gone.
-const MARGIN_BYTES_MIN: u64 = 32 * 1024 * 1024;
+const MARGIN_BYTES_MIN: u64 = 24 * 1024 * 1024;
 const LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The sockets may take this much of a whole margin while clients learn why they are disconnected.
-const TOLERATED_BYTES: u64 = 32 * 1024 * 1024;
+const TOLERATED_BYTES: u64 = 40 * 1024 * 1024;
 const RECLAIMING_PAUSE: Duration = Duration::from_millis(500);
 
 struct Review {
@@ -242,6 +242,8 @@ impl Review {
         }
         *lock(&self.memory.by_principal) = by_principal;
         self.memory.bytes.store(measurement.bytes, Ordering::Relaxed);
+        let process_bytes = measurement.large.iter().map(|it| it.process_bytes).sum();
+        self.memory.process_bytes.store(process_bytes, Ordering::Relaxed);
         pressure::set_socket_bytes(measurement.bytes);
         holdings
     }
