@@ -121,9 +121,16 @@ async fn a_removed_node_that_returns_joins_anew() {
     cluster.stop("n3").await;
     // Removed while it is away: it has to learn it.
     remove(&cluster, "n1", "n3").await;
-    // A member that has not applied the removal would admit it, and the refusal would then end its run.
-    has_role(&cluster, "n2", "n3", None).await;
-    has_role(&cluster, "n1", "n3", None).await;
+    // A member that still lists it would admit it, and the refusal would then end its run. The list by which a member admits
+    // peers follows the applied state a moment later, and the status shows that list.
+    for member in ["n1", "n2"] {
+        let has_forgotten = async {
+            while cluster.node(member).status(PATIENCE).await.nodes.len() > 2 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        soon(Box::pin(has_forgotten)).await;
+    }
     let mut writer = Writer::open(cluster.node("n1"), 7).await;
     let topic = writer.add_topic("meanwhile").await;
     writer.ask(&update(topic, 5)).await;

@@ -53,6 +53,8 @@ async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end()
         let branch = ["shared", "local"][number % 2];
         topics.push(add(&client, &format!("{branch}/{number}"), TopicType::Binary).await);
     }
+    let is_ready = || running.page("/ready").starts_with("HTTP/1.1 200").then_some(());
+    assert!(wait(UPDATE_PATIENCE, is_ready).is_some(), "{}", running.log());
     let (http, has_ended) = (running.door("http"), Arc::new(AtomicBool::new(false)));
     let watching = std::thread::spawn({
         let has_ended = Arc::clone(&has_ended);
@@ -95,10 +97,7 @@ async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end()
     for topic in &topics[..2] {
         client.update(topic, Value::Binary(b"after")).await.unwrap().await.unwrap();
     }
-    let ready = wait(Duration::from_secs(5), || {
-        running.page("/ready").starts_with("HTTP/1.1 200").then_some(())
-    });
-    assert!(ready.is_some(), "{}", running.log());
+    assert!(wait(Duration::from_secs(5), is_ready).is_some(), "{}", running.log());
     client.close().await;
     running.stop();
     node.start(&[]).serves().stop();

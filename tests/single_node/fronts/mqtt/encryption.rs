@@ -7,6 +7,7 @@ use std::time::Duration;
 use quinn::crypto::rustls::QuicClientConfig;
 use quorate::clock::Clock;
 use quorate::gateway::MqttListener;
+use quorate::protocol::ErrorCode;
 use quorate::transport::tls::ANY_NODE;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -16,7 +17,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::device::{packet, text};
-use crate::harness::{Node, soon};
+use crate::harness::{Counter, Node, soon};
 
 /// CONNACK and PUBACK.
 const ONE_MESSAGE_ANSWERS: &[u8] = b"\x20\x02\0\0\x40\x02\0\x01";
@@ -97,11 +98,13 @@ async fn the_end_after_repeated_violations_waits_on_encrypted_connections() {
     let node = Node::start().await;
     let address = serve_tls(&node).await;
     let mut violators = Vec::new();
+    let refused = Counter::of_code("quorate_sessions_refused_total", ErrorCode::Malformed);
     for _ in 0..30 {
         let mut violator = open_tls(&node, address).await;
         violator.write_all(MALFORMED).await.unwrap();
         violators.push(violator);
     }
+    refused.rises_by(30.0).await;
     let (tls, quic) = (open_tls(&node, address).await, open_quic(&node).await);
     let waits = tokio::join!(publish(tls, MALFORMED), publish(quic, MALFORMED));
     assert!(waits.0.min(waits.1) > Duration::from_secs(1), "{waits:?}");
