@@ -86,9 +86,7 @@ impl<'a> Pace<'a> {
         }
         let (bytes, now) = (stream.unread_bytes(), self.context.clock.now());
         let is_paced = if bytes >= LARGE_LOGIN_BYTES {
-            let credentials = stream.credentials();
-            let is_proven = self.context.sockets.has_accepted(credentials);
-            let is_busy = self.senders.count(address, credentials, is_proven, now);
+            let is_busy = self.senders.count(address, stream.credentials(), now);
             if is_busy && !self.has_room() {
                 return false;
             }

@@ -9,6 +9,7 @@ from collections import Counter, deque
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import cycle, repeat
 
 import mqtt_packets as p
 
@@ -21,6 +22,8 @@ from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES, logged_in, up
 UPLOADERS, MANY_UPLOADERS = 2000, 8000
 FLOOD_S, PAUSE_S = 12, 0.5
 VALUE = b"v" * 500_000
+# Each connection replaces this in its request with a new number.
+MADE_UP = "########"
 NEIGHBOURS = ("ann", "bob", "backend")
 
 
@@ -39,7 +42,7 @@ def flood(port: int, beginning: bytes, until: float, uploaders: int, connects_fi
             for link in list(links) if connects_first else links:
                 link.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
                 with suppress(OSError):
-                    link.send(beginning, socket.MSG_DONTWAIT)
+                    link.send(beginning.replace(MADE_UP.encode(), b"%08d" % count, 1), socket.MSG_DONTWAIT)
                 waiting.register(link, selectors.EVENT_READ, link)
                 count += 1
             for ended, _ in waiting.select(0.01):
@@ -50,29 +53,31 @@ def flood(port: int, beginning: bytes, until: float, uploaders: int, connects_fi
     return count
 
 
-def upload(cluster: Cluster, name: str, until: float) -> Counter[str]:
+def upload(cluster: Cluster, topic: str, names: Iterator[str], until: float) -> Counter[str]:
     outcomes: Counter[str] = Counter()
     while time.monotonic() < until:
         try:
-            outcomes[str(cluster.request(name, "PUT", f"/v1/topics/{name}", VALUE)[0])] += 1
+            outcomes[str(cluster.request(next(names), "PUT", f"/v1/topics/{topic}", VALUE)[0])] += 1
         except OSError as error:
             outcomes[type(error).__name__] += 1
     return outcomes
 
 
 async def upload_flood(
-    cluster: Cluster, has_token: bool = True, uploaders: int = UPLOADERS, connects_first: bool = False
+    cluster: Cluster, wrong_token: str = "", uploaders: int = UPLOADERS, connects_first: bool = False
 ) -> None:
-    """Without a token, the crowd's requests wait for their refusal."""
+    """With a wrong token, the crowd's requests wait for their refusal. One neighbour shows a new token each time."""
     for name in (*NEIGHBOURS, "greedy"):
         assert cluster.request(name, "PUT", f"/v1/topics/{name}", b"first")[0] == 201
-    authorization = cluster.authorization("greedy") if has_token else "Bearer expired"
+    cluster.put("newcomer", b"first", 0)
+    users = {name: repeat(name) for name in NEIGHBOURS} | {"newcomer": cycle(cluster.users(200))}
+    authorization = f"Bearer {wrong_token}" if wrong_token else cluster.authorization("greedy")
     until = time.monotonic() + FLOOD_S
     with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
         port, beginning = cluster.port("web_listen", 0), upload_beginning(cluster, authorization, len(VALUE))
         connections, neighbours = await asyncio.gather(
             asyncio.to_thread(flood, port, beginning, until, uploaders, connects_first),
-            asyncio.gather(*(asyncio.to_thread(upload, cluster, name, until) for name in NEIGHBOURS)),
+            asyncio.gather(*(asyncio.to_thread(upload, cluster, *each, until) for each in users.items())),
         )
     print(f"       {connections} connections have raised the node and its sockets to {peak.result():.0f} MiB.")
     assert connections > uploaders, "the crowd has not reconnected"
@@ -107,10 +112,11 @@ async def connected_burst(cluster: Cluster) -> None:
 CHECKS: Checks = {
     "connected_burst": (connected_burst, SETTINGS),
     "upload_flood": (upload_flood, SETTINGS),
-    "refused_upload_flood": (partial(upload_flood, has_token=False), SETTINGS),
+    "refused_upload_flood": (partial(upload_flood, wrong_token="expired"), SETTINGS),
 }
 # A debug build is too slow for these.
 FULL_CHECKS: Checks = {
     "large_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS), SETTINGS),
+    "made_up_upload_flood": (partial(upload_flood, wrong_token=MADE_UP, uploaders=MANY_UPLOADERS), SETTINGS),
     "prepared_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS, connects_first=True), SETTINGS),
 }

@@ -13,7 +13,6 @@ mod input_pool;
 mod login_load;
 mod measurement;
 mod output_credit;
-mod proven;
 mod receive_buffer;
 mod review;
 mod schedule;
@@ -33,7 +32,6 @@ use self::input_pool::InputPool;
 pub(super) use self::login_load::LARGE_LOGIN_BYTES;
 use self::login_load::LoginLoad;
 use self::output_credit::OutputCredit;
-use self::proven::Proven;
 pub(super) use self::receive_buffer::{NARROW_BYTES, narrow_connections_of};
 pub(super) use self::socket::Login;
 use self::socket::Socket;
@@ -51,7 +49,6 @@ pub(crate) struct SocketMemory {
     process_bytes: AtomicU64,
     accepted: AtomicU64,
     pub(super) logins: LoginLoad,
-    proven: Mutex<Proven>,
     input: InputPool,
     output: OutputCredit,
     reviewer: OnceLock<Thread>,
@@ -79,10 +76,6 @@ impl SocketMemory {
         lock(&self.awaited).push(sender);
         self.wake_review();
         async { drop(measured.await) }
-    }
-
-    pub(super) fn has_accepted(&self, credentials: u64) -> bool {
-        lock(&self.proven).contains(credentials)
     }
 
     /// Takes receive buffers back from idle clients until the pool is no longer scarce.

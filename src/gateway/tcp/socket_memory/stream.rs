@@ -128,9 +128,6 @@ impl MeteredStream {
         if !self.is_large_login {
             self.memory.logins.count_login(false);
         }
-        if let Some(digest) = self.socket.credentials.get() {
-            lock(&self.memory.proven).insert(*digest);
-        }
     }
 
     /// Writes `slices` as far as the node's credit allows. `write` is the ordinary way to do so.
