@@ -4,15 +4,13 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::context::GatewayLimits;
 use crate::context::fair_semaphore::FairSemaphore;
-use crate::context::{GatewayContext, GatewayLimits};
-use crate::session::network_permits::{NetworkPermits, login_key};
-use crate::session::open::ClientAddress;
+use crate::session::network_permits::NetworkPermits;
 use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
 use crate::tcp::waiting_login::LoginUsers;
 use quorate_domain::limits::{COMMAND_BYTES_MAX, Exceeded, FairShare, Limit, MISSING_TOPICS_MAX};
-use quorate_protocol::handshake::{Credentials, Hello};
 use quorate_runtime::memory::{Holder, LARGE_BYTES, Share, SharedPool};
 use quorate_runtime::telemetry::metrics;
 
@@ -26,9 +24,9 @@ const EXPENSIVE_FETCHES_MAX: usize = 1;
 pub struct Permits {
     pub handshakes: Arc<NetworkPermits>,
     /// Password checks are slow, so other logins do not queue behind them.
-    password_handshakes: Arc<NetworkPermits>,
+    pub(crate) password_handshakes: Arc<NetworkPermits>,
     /// A principal that has logged in from an address before does not queue behind the unknown names of that address.
-    repeated_handshakes: Arc<NetworkPermits>,
+    pub(crate) repeated_handshakes: Arc<NetworkPermits>,
     pub(crate) set_aside: SharedPool,
     pub(crate) login_users: LoginUsers,
     /// For writing to a bulk stream.
@@ -106,33 +104,6 @@ impl Permits {
         let share =
             self.missing_topics.take(FairShare::doubled(MISSING_TOPICS_MAX as u64), holder, 1);
         share.ok_or_else(|| counted(Limit::MissingTopicNotices.exceeded()))
-    }
-}
-
-impl GatewayContext {
-    /// The permits for a login with these credentials.
-    #[must_use]
-    pub fn logins_with(
-        &self,
-        client: &ClientAddress,
-        credentials: &Credentials,
-    ) -> &Arc<NetworkPermits> {
-        match login_key(credentials) {
-            ("", _) => &self.permits.handshakes,
-            (name, _) if self.credentials.gate.has_logged_in(client.network, name) => {
-                &self.permits.repeated_handshakes
-            }
-            _ => &self.permits.password_handshakes,
-        }
-    }
-
-    /// The permits for this hello. A session resumes without a password check.
-    #[must_use]
-    pub fn logins_like(&self, client: &ClientAddress, hello: &Hello) -> &Arc<NetworkPermits> {
-        match hello.resume {
-            Some(_) => &self.permits.handshakes,
-            None => self.logins_with(client, &hello.credentials),
-        }
     }
 }
 

@@ -28,7 +28,7 @@ use quorate_domain::session::delivery_settings::CONFLATION;
 use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX};
 use quorate_gateway::session::credentials::secret::draw_session_id;
-use quorate_gateway::session::network_permits::login_key;
+use quorate_gateway::session::network_permits::{checked_credentials, login_key};
 use quorate_gateway::session::open::by_client_id::{
     self, Arrival, Departure, Identified, Identity,
 };
@@ -154,7 +154,11 @@ pub(super) async fn open(
         never = watch(socket, &departure) => match never {},
         accepted = accept(context, front, (client, permit), format, connect, deadline, &departure) => accepted,
     };
-    let mut accepted = accepted.map_err(|(reason, refusal)| {
+    let mut accepted = accepted.map_err(|(reason, mut refusal)| {
+        if refusal.code == ErrorCode::BadCredentials && !refusal.code.is_replaced_by(&refusal.text)
+        {
+            refusal.text = format!("{}: {}", refusal.code, refusal.text);
+        }
         refuse(socket, version, reason, refusal, format.packet_bytes_max)
     })?;
     let session = accepted.opened.welcome.session;
@@ -387,11 +391,12 @@ async fn open_session(
             Identity { arrival: renewed.as_ref().unwrap_or(identity.arrival), ..identity };
         let since = context.clock.now();
         let key = login_key(&hello.credentials);
-        let logins = context.logins_like(client, hello);
-        let turn = logins.take_in_turn(client, key, QUEUE_TIMEOUT);
-        let permit = waiting.await_turn(turn).await;
+        let turn = context.take_login(client, checked_credentials(hello), |logins| {
+            logins.take_in_turn(client, key, QUEUE_TIMEOUT)
+        });
+        let permit = waiting.await_turn(Box::pin(turn)).await;
         deadline += context.clock.since(since);
-        let permit = permit.ok_or_else(|| logins.refusal())?;
+        let permit = permit?;
         let opened =
             by_client_id::open(context, client, hello, identity, check, front, deadline).await;
         let may_retry = matches!(opened, Err(OpenRefused { code: ErrorCode::ClientIdBusy, .. }))

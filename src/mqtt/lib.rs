@@ -196,6 +196,8 @@ async fn connect(
         socket.linger(context.shutdown.pause(pause)).await;
         socket.output = answer;
     }
+    context.delay_login_refusal(Some(permit), &refusal).await;
+    context.dismiss(Some(permit));
     tokio::select! {
         () = socket.finish() => {}
         () = context.shutdown.close_timeout() => {}

@@ -67,7 +67,7 @@ use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::delivery::item::Encoding;
-use quorate_gateway::session::network_permits::login_key;
+use quorate_gateway::session::network_permits::{checked_credentials, login_key};
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
@@ -83,10 +83,6 @@ pub use listener::WebListener;
 
 /// Bytes of a request's body: a value, and what is written around it.
 const BODY_BYTES_MAX: usize = VALUE_BYTES_MAX + 64 * 1024;
-/// How long an answer waits that refuses a page of another origin, or wrong credentials. The connection continues after it,
-/// and a refused origin never counts against the address: any page can have the browser of an honest user send such
-/// requests, and must not lock out the user by them, or everybody at the same address.
-const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 
 /// The parts that all HTTP requests share.
 #[derive(Debug)]
@@ -222,7 +218,7 @@ async fn open_session(
 async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
     gateway: &GatewayContext,
     client: &ClientAddress,
-    (hello, key): (&Hello, impl std::hash::Hash),
+    (hello, key): (&Hello, impl std::hash::Hash + Sync),
     encoding: Encoding,
     kind: ConnectionKind,
     left: impl Future<Output = ()>,
@@ -230,13 +226,14 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
 ) -> Result<Opened, OpenRefused> {
     let opening = async {
         let timeout = gateway.limits.handshake_timeout;
-        let logins = gateway.logins_like(client, hello);
-        let permit = tokio::select! {
+        let turn = gateway.take_login(client, checked_credentials(hello), |logins| {
+            logins.take_for_request(client, &key, timeout)
+        });
+        let _permit = tokio::select! {
             biased;
-            () = left => None,
-            permit = logins.take_for_request(client, key, timeout) => permit,
+            () = left => return Err(OpenRefused::new(ErrorCode::Overloaded, "the client has left")),
+            permit = turn => permit?,
         };
-        let _permit = permit.ok_or_else(|| logins.refusal())?;
         let front = Front { kind, encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
         open(front, gateway.clock.now() + timeout).await
     };
@@ -258,7 +255,7 @@ async fn end_failure(
         metrics::web_request_failed(status.as_u16());
     }
     if response.extensions().get::<Delayed>().is_some() {
-        connection.delay_refusal(context.gateway.shutdown.pause(REFUSAL_DELAY)).await;
+        connection.delay_refusal(&context.gateway).await;
     }
     response
 }

@@ -30,7 +30,9 @@ pub(crate) struct Problem {
 /// An explanation can quote the request, and waits in memory until the client reads it.
 const DETAIL_BYTES_MAX: usize = 4 * 1024;
 
-/// Among the extensions of an answer: it is sent after a delay.
+/// Among the extensions of an answer: it is sent after a delay. The connection continues after it, and a refused origin
+/// never counts against the address: any page can have the browser of an honest user send such requests, and must not lock
+/// out the user by them, or everybody at the same address.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delayed;
 
@@ -96,10 +98,7 @@ impl From<OpenRefused> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut response = (self.status, self.to_json()).into_response();
-        if matches!(
-            self.code,
-            ErrorCode::BadCredentials | ErrorCode::TokenExpired | ErrorCode::CredentialsRevoked
-        ) {
+        if OpenRefused::is_for_credentials(self.code) {
             response.extensions_mut().insert(Delayed);
         }
         let headers = response.headers_mut();

@@ -9,7 +9,9 @@ use quorate::domain::id::{Index, Position};
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::gateway::GatewayLimits;
 use quorate::protocol::command::ClientCommand;
-use quorate::protocol::handshake::{Hello, Refused, SessionlessRead, StartFrom, Welcome};
+use quorate::protocol::handshake::{
+    Credentials, Hello, Refused, SessionlessRead, StartFrom, Welcome,
+};
 use quorate::protocol::read::{Answer, Fetch, Level, Query, Read};
 use quorate::protocol::server_message::{Acknowledged, Acknowledgement};
 use quorate::protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION, kind};
@@ -344,14 +346,26 @@ async fn clients_that_say_nothing_keep_nobody_out() {
             let connecting = (0..8).map(|_| node.connect_from(&endpoint));
             silent.extend(futures::future::join_all(connecting).await);
         }
-        // One more has no place, and is neither accepted nor refused.
-        let delayed = node.connect_from(&endpoint);
-        assert!(tokio::time::timeout(Duration::from_millis(500), delayed).await.is_err());
+        // They have taken all login slots of their address, and give some up for a neighbour.
+        silent.push(node.connect_from(&endpoint).await);
     }
     node.client().await.close().await;
     for connection in silent {
         assert_eq!(connection.unwrap().close_reason(), None);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_credentials_keep_no_neighbour_waiting() {
+    let limits = GatewayLimits { refusal_delay: 2 * PATIENCE, ..GatewayLimits::default() };
+    let (node, mut crowd) = (Node::start_with(limits).await, Vec::new());
+    for number in 0..200 {
+        let mut client = Raw::connect(&node).await;
+        let credentials = Credentials::Token(format!("old {number}"));
+        client.send(&ClientMessage::Hello(Hello { credentials, ..node.hello() })).await;
+        crowd.push(client);
+    }
+    node.client().await.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,7 +19,7 @@ use quorate_runtime::telemetry::metrics;
 
 /// The estimated memory of a connection with the native protocol, and of any other connection.
 const NATIVE_BYTES: u64 = 48 * 1024;
-pub(crate) const OTHER_BYTES: u64 = 24 * 1024;
+const OTHER_BYTES: u64 = 24 * 1024;
 /// An HTTP/2 connection with the table for a few parallel requests.
 const HTTP2_BYTES: u64 = 48 * 1024;
 const POOLED_BYTES: u64 = 40 * 1024;

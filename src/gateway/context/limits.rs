@@ -21,6 +21,9 @@ pub struct GatewayLimits {
     pub handshakes_max: usize,
     /// Time for a handshake, the opening or moving of the session included; 10 s.
     pub handshake_timeout: Duration,
+    /// How long the answer to wrong credentials or to a foreign origin waits, so that a client without a back-off repeats
+    /// its attempt slowly; 250 ms.
+    pub refusal_delay: Duration,
     /// From the opening of a connection for browsers, or the end of an answer on it, until the head of the next
     /// request is complete. So it also ends connections without requests. The body of a log-in has as long; 20 s.
     pub head_timeout: Duration,
@@ -54,6 +57,7 @@ impl Default for GatewayLimits {
             files: FilePlan::UNLIMITED,
             handshakes_max: Limit::Logins.fixed(),
             handshake_timeout: Duration::from_secs(10),
+            refusal_delay: Duration::from_millis(250),
             head_timeout: Duration::from_secs(20),
             body_timeout: Duration::from_secs(60),
             bulk_timeout: Duration::from_secs(30),

@@ -10,7 +10,7 @@ use crate::context::admission::ConnectionKind;
 use crate::native::encode::encoding_for;
 use crate::native::sessionless_read;
 use crate::session::inbox::Inbox;
-use crate::session::network_permits::{HELLO_PATIENCE, login_key};
+use crate::session::network_permits::{HELLO_PATIENCE, checked_credentials, login_key};
 use crate::session::open::{self, ClientAddress, Front, Opened};
 use crate::session::refusal::OpenRefused;
 use crate::session::service::Session;
@@ -83,16 +83,15 @@ pub(crate) async fn open(
         FirstMessage::Read(read) => (login_key(&read.credentials), None),
     });
     // Taken only now, so that a client which sends nothing has none.
-    let logins = match &first {
-        Ok(FirstMessage::Hello(hello)) => context.logins_like(&client, hello),
-        Ok(FirstMessage::Read(read)) => context.logins_with(&client, &read.credentials),
-        Err(_) => &context.permits.handshakes,
-    };
-    let turn = Box::pin(logins.take_in_turn(&client, key, HELLO_PATIENCE));
-    let permit = context.await_login(connection.permit(), turn).await;
-    let refusal = match first {
-        Ok(_) if permit.is_none() => logins.refusal(),
-        Ok(FirstMessage::Hello(hello)) => {
+    let credentials = first.as_ref().ok().and_then(|first| match first {
+        FirstMessage::Hello(hello) => checked_credentials(hello),
+        FirstMessage::Read(read) => Some(&read.credentials),
+    });
+    let turn = context
+        .take_login(&client, credentials, |it| it.take_in_turn(&client, key, HELLO_PATIENCE));
+    let permit = context.await_login(connection.permit(), Box::pin(turn)).await;
+    let refusal = match first.and_then(|first| Ok((first, permit?))) {
+        Ok((FirstMessage::Hello(hello), _permit)) => {
             let encoding = encoding_for(hello.features.unwrap_or_default());
             let front = Front {
                 kind: match connection.is_tcp() {
@@ -117,7 +116,7 @@ pub(crate) async fn open(
                 Err(refusal) => refusal,
             }
         }
-        Ok(FirstMessage::Read(read)) => {
+        Ok((FirstMessage::Read(read), _permit)) => {
             let answer = sessionless_read::answer(context, &client, &mut stream.sender, &read);
             tokio::select! {
                 answered = answer => match answered {
@@ -133,6 +132,8 @@ pub(crate) async fn open(
         }
         Err(refusal) => refusal,
     };
+    context.delay_login_refusal(connection.permit(), &refusal).await;
+    context.dismiss(connection.permit());
     // A client that reads nothing is not waited for.
     tokio::select! {
         () = refuse(context, &mut stream.sender, &refusal, nodes) => {}

@@ -16,7 +16,7 @@ use crate::session::open::ClientAddress;
 use crate::session::refusal::OpenRefused;
 use quorate_domain::limits::Limit;
 use quorate_protocol::ErrorCode;
-use quorate_protocol::handshake::Credentials;
+use quorate_protocol::handshake::{Credentials, Hello};
 use quorate_runtime::entropy::{HashMap, Keyed};
 use quorate_runtime::rate_limit::NetworkQueues;
 
@@ -56,6 +56,12 @@ pub fn login_key(credentials: &Credentials) -> (&str, &str) {
         Credentials::Password { principal, password } => (principal, password),
         Credentials::Anonymous | Credentials::Certificate => ("", ""),
     }
+}
+
+/// The credentials that the node checks for a hello. A session resumes without them.
+#[must_use]
+pub fn checked_credentials(hello: &Hello) -> Option<&Credentials> {
+    hello.resume.is_none().then_some(&hello.credentials)
 }
 
 #[derive(Debug, Default)]
@@ -125,7 +131,7 @@ impl NetworkPermits {
 
     /// The answer to a client that has found no permit in time.
     #[must_use]
-    pub fn refusal(&self) -> OpenRefused {
+    pub(crate) fn refusal(&self) -> OpenRefused {
         let exceeded = counted(Limit::Logins.at(self.max as u64));
         OpenRefused::new(ErrorCode::Overloaded, exceeded.to_string())
     }

@@ -69,6 +69,13 @@ impl OpenRefused {
         Self { retry_ms: Some(retry_ms), ..Self::new(code, text) }
     }
 
+    /// Whether the client has shown credentials that are not valid.
+    #[must_use]
+    pub fn is_for_credentials(code: ErrorCode) -> bool {
+        use ErrorCode::{BadCredentials, CredentialsRevoked, TokenExpired};
+        matches!(code, BadCredentials | TokenExpired | CredentialsRevoked)
+    }
+
     /// A refusal that says how long to wait.
     #[must_use]
     pub(crate) fn later(code: ErrorCode, text: impl ToString, wait: Duration) -> Self {

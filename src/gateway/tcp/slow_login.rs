@@ -1,4 +1,5 @@
-//! Lets logins wait for slow password checks or slow clients without the login slots of their address, on every protocol.
+//! Lets logins wait for password checks, for slow clients or after a refusal without the login slots of their address, on
+//! every protocol.
 //!
 //! A few hundred such logins would otherwise keep out all other clients of that address, whose credentials the node would
 //! not even read. The slots remain in force for all other waits, because they pace the handshakes of a fleet.
@@ -9,9 +10,10 @@ use std::time::Duration;
 
 use crate::context::GatewayContext;
 use crate::context::set_aside::SetAside;
+use crate::session::refusal::OpenRefused;
 use quorate_transport::ConnectionPermit;
 
-/// A connection with its unread input, and the session that is being opened for it.
+/// A QUIC connection with its unread input, and the session that is being opened for it.
 const WAITING_BYTES: u64 = 64 * 1024;
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 /// A client that takes longer for a step of its login is slow.
@@ -27,12 +29,7 @@ impl GatewayContext {
         let Some(permit) = permit.filter(|it| it.has_login_slot()) else { return step.await };
         let making_way = async {
             tokio::time::sleep(CLIENT_TIME).await;
-            make_way(permit, |network| match permit.is_tcp() {
-                // The limit on socket buffers counts the memory of this login.
-                true => Some(None),
-                false => SetAside::take(self, network, WAITING_BYTES).map(Some),
-            })
-            .await
+            self.keep_making_way(permit, |_| true).await
         };
         beside(step, making_way).await
     }
@@ -44,24 +41,58 @@ impl GatewayContext {
         login: impl Future<Output = T> + Unpin,
     ) -> T {
         let Some(permit) = permit.filter(|it| it.has_login_slot()) else { return login.await };
-        let making_way = make_way(permit, |network| {
-            let is_slow = self.credentials.gate.has_backlog(network);
-            is_slow.then(|| SetAside::take(self, network, WAITING_BYTES)).flatten()
-        });
-        beside(login, making_way).await
+        let is_slow = |network| self.credentials.gate.has_backlog(network);
+        beside(login, self.keep_making_way(permit, is_slow)).await
     }
-}
 
-/// Gives the login slot up as soon as it is scarce and `take_cover` allows it.
-async fn make_way<T: Send + 'static>(
-    permit: &ConnectionPermit,
-    take_cover: impl Fn(IpAddr) -> Option<T>,
-) -> Infallible {
-    while permit.has_login_slot() {
-        permit.give_up_login_slot(&take_cover);
-        tokio::time::sleep(REVIEW_INTERVAL).await;
+    /// Waits before an answer that refuses a client, unless other clients of its address may need its login slot. The caller
+    /// must hold no permit for a handshake.
+    pub async fn delay_refusal(&self, permit: Option<&ConnectionPermit>) {
+        if !permit.is_some_and(ConnectionPermit::is_in_the_way) {
+            self.shutdown.pause(self.limits.refusal_delay).await;
+        }
     }
-    std::future::pending().await
+
+    /// As [`Self::delay_refusal`], if the refusal is for wrong credentials.
+    pub async fn delay_login_refusal(
+        &self,
+        permit: Option<&ConnectionPermit>,
+        refusal: &OpenRefused,
+    ) {
+        if OpenRefused::is_for_credentials(refusal.code) {
+            self.delay_refusal(permit).await;
+        }
+    }
+
+    /// Prepares a connection without a session for its end, which its client may delay.
+    pub fn dismiss(&self, permit: Option<&ConnectionPermit>) {
+        if let Some(permit) = permit {
+            permit.socket().set_refused(true);
+            self.make_way(permit, |_| true);
+        }
+    }
+
+    /// Gives a scarce login slot up if the network's logins are slow, and the memory of this one is counted.
+    fn make_way(&self, permit: &ConnectionPermit, is_slow: impl Fn(IpAddr) -> bool) {
+        permit.give_up_login_slot(|network| match permit.is_tcp() {
+            _ if !is_slow(network) => None,
+            // The limit on socket buffers counts the memory of this login.
+            true => Some(None),
+            false => SetAside::take(self, network, WAITING_BYTES).map(Some),
+        });
+    }
+
+    async fn keep_making_way(
+        &self,
+        permit: &ConnectionPermit,
+        is_slow: impl Fn(IpAddr) -> bool,
+    ) -> Infallible {
+        while permit.has_login_slot() {
+            self.make_way(permit, &is_slow);
+            tokio::time::sleep(REVIEW_INTERVAL).await;
+        }
+        std::future::pending().await
+    }
 }
 
 async fn beside<T>(

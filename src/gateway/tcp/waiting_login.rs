@@ -2,7 +2,6 @@
 //!
 //! An address may have only a few hundred unauthenticated connections. Logins that wait for each other would take them all, and
 //! keep the other users of that address out. Once any login with the same credentials has been accepted, the principal is known.
-//! A wrong password is never accepted and slow to check, so a login with a password waits in memory that is set aside.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,8 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::SetOnce;
 
 use crate::context::GatewayContext;
-use crate::context::admission::{ConnectionKind, ConnectionSlot, OTHER_BYTES};
-use crate::context::set_aside::SetAside;
+use crate::context::admission::{ConnectionKind, ConnectionSlot};
 use crate::session::network_permits::login_key;
 use crate::session::open::ClientAddress;
 use crate::session::open::precondition::Candidate;
@@ -37,7 +35,6 @@ pub struct WaitingLogin<'a> {
     context: &'a GatewayContext,
     permit: &'a ConnectionPermit,
     key: u64,
-    has_password: bool,
     user: User,
 }
 
@@ -59,8 +56,7 @@ impl<'a> WaitingLogin<'a> {
         let mut users = context.permits.login_users.lock();
         let (user, logins) = users.entry(key).or_default();
         *logins += 1;
-        let has_password = !login_key(credentials).0.is_empty();
-        Self { context, permit, key, has_password, user: Arc::clone(user) }
+        Self { context, permit, key, user: Arc::clone(user) }
     }
 
     /// Records who has these credentials.
@@ -83,18 +79,15 @@ impl<'a> WaitingLogin<'a> {
     }
 
     /// Awaits a turn, and steps aside meanwhile as soon as it can.
-    pub async fn await_turn<T>(&self, turn: impl Future<Output = T>) -> T {
+    pub async fn await_turn<T>(&self, turn: impl Future<Output = T> + Unpin) -> T {
         let aside = async {
-            if self.has_password {
-                self.permit.give_up_login_slot(|it| SetAside::take(self.context, it, OTHER_BYTES));
-            }
             self.user.wait().await;
             let _aside = self.step_aside();
             std::future::pending::<Infallible>().await
         };
         tokio::select! {
             biased;
-            turn = turn => turn,
+            turn = self.context.await_login(Some(self.permit), turn) => turn,
             never = aside => match never {},
         }
     }

@@ -235,8 +235,9 @@ impl ClientConnection {
         self.permit.socket().set_refused(true);
     }
 
-    /// Awaits the `pause` before the refusal of one request. The socket is the first to give way meanwhile.
-    pub(super) async fn delay_refusal(&self, pause: impl Future<Output = ()>) {
+    /// Waits before the refusal of one request. The socket is the first to give way meanwhile.
+    pub(super) async fn delay_refusal(&self, gateway: &GatewayContext) {
+        let pause = gateway.delay_refusal(Some(&self.permit));
         let Some(socket) = self.own_socket() else { return pause.await };
         socket.set_refused(true);
         pause.await;
@@ -248,11 +249,11 @@ impl ClientConnection {
         self.refused_at().is_some()
     }
 
-    /// What is left of the pause after a refusal.
+    /// What is left of the pause after a refusal. There is none while the neighbours may need the login slot.
     pub(super) fn pause_left(&self) -> Option<Duration> {
         let refused_at = (*self.refused_at())?;
         let left = REFUSED_PAUSE.saturating_sub(Clock::system().since(refused_at));
-        (!left.is_zero()).then_some(left)
+        (!left.is_zero() && !self.permit.is_in_the_way()).then_some(left)
     }
 
     /// What a new request has to wait. Over the connection of a proxy it may be that of another client.

@@ -278,9 +278,10 @@ async fn check(
 ) -> Result<Authenticated, Problem> {
     let gateway = &context.gateway;
     let patience = gateway.limits.handshake_timeout;
-    let logins = gateway.logins_with(client, credentials);
-    let permit = logins.take_in_turn(client, login_key(credentials), patience).await;
-    let permit = permit.ok_or_else(|| logins.refusal())?;
+    let turn = gateway.take_login(client, Some(credentials), |logins| {
+        logins.take_in_turn(client, login_key(credentials), patience)
+    });
+    let permit = turn.await?;
     let (web, from, credentials) = (Arc::clone(context), client.clone(), credentials.clone());
     let checking = async move {
         let shown = Box::pin(authenticate(&web.gateway, &from, &credentials)).await;

@@ -258,7 +258,9 @@ impl SocketConnection {
     /// Informs the client and the log of the end.
     async fn finish(mut self, end: End) {
         if matches!(end, End::Violation(..)) {
-            self.socket.connection().refuse();
+            let connection = self.socket.connection();
+            connection.refuse();
+            self.context.dismiss(Some(&connection.permit()));
         }
         let Some(Closing { code, retry_ms, text }) = self.session.end(end) else {
             metrics::connection_lost("stream_ended");

@@ -7,7 +7,7 @@ use crate::credentials::ticket_calls;
 use crate::encode::{JSON, JSON_WITH_DELTAS};
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
 use quorate_gateway::context::admission::ConnectionKind;
-use quorate_gateway::session::network_permits::{HELLO_PATIENCE, login_key};
+use quorate_gateway::session::network_permits::{HELLO_PATIENCE, checked_credentials, login_key};
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::tcp::ABANDONED_AFTER;
@@ -46,11 +46,10 @@ pub(super) async fn open(
     let (mut hello, ticket) = hello_of(*hello, shown)?;
     let key = (login_key(&hello.credentials), &ticket, hello.resume.as_ref().map(|it| it.secret));
     // Taken only now, so that a client which sends nothing has none.
-    let logins = context.logins_like(client, &hello);
-    let turn = Box::pin(logins.take_in_turn(client, key, HELLO_PATIENCE));
-    let Some(_permit) = context.await_login(Some(&connection), turn).await else {
-        return Err(logins.refusal());
-    };
+    let turn = context.take_login(client, checked_credentials(&hello), |logins| {
+        logins.take_in_turn(client, key, HELLO_PATIENCE)
+    });
+    let _permit = context.await_login(Some(&connection), Box::pin(turn)).await?;
     let (mut user, mut redeemed) = (None, None);
     if let Some(ticket) = ticket {
         let (content, ticket) = Box::pin(ticket_calls::redeem(web, &ticket, None)).await?;

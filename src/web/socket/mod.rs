@@ -214,6 +214,9 @@ async fn open(
             if is_fault(&refusal) && !connection.has_ended() {
                 connection.refuse();
             }
+            let permit = connection.permit();
+            context.delay_login_refusal(Some(&permit), &refusal).await;
+            context.dismiss(Some(&permit));
             // A client that reads nothing is not waited for.
             tokio::select! {
                 () = refuse(&web, socket, refusal) => {}

@@ -46,6 +46,7 @@ pub(super) async fn serve(
         let is_refused = matches!(closed, Closed::WebSocket { .. }) && !connection.has_ended();
         if is_refused {
             connection.refuse();
+            web.gateway.dismiss(Some(&connection.permit()));
         }
         is_refused
     }));

@@ -106,15 +106,17 @@ async def guess(client: Client) -> None:
 
 
 async def password_flood(kind: type[Client], cluster: Cluster) -> None:
-    """Neither a token nor a password that has been used at an address waits for the other password checks of that address."""
+    """No neighbour waits for the unknown names: neither a token, nor a password that has been used, nor a new password."""
     guessers = [kind(cluster, f"guesser{number}") for number in range(GUESSES)]
     cluster.secrets |= {guesser.name: PASSWORD for guesser in guessers}
     cluster.secret("ann")
+    cluster.apply(f'add principal "newcomer" "{PASSWORD}" ["USER"]')
+    cluster.secrets["newcomer"] = PASSWORD
     (await Mqtt(cluster, "admin").log_in()).close()
     logins = [asyncio.create_task(guess(guesser)) for guesser in guessers]
     await asyncio.wait(logins, return_when=asyncio.FIRST_COMPLETED)
     await asyncio.sleep(0.5)
-    for name in ("ann", "admin"):
+    for name in ("ann", "admin", "newcomer"):
         with closing(Mqtt(cluster, name)) as neighbour:
             await neighbour.log_in()
     answered = sum(login.done() for login in logins)

@@ -172,7 +172,6 @@ async fn reconsider(
     mut denial: Box<Denial>,
 ) -> Result<Authenticated, OpenRefused> {
     let Applicant { client, credentials, .. } = applicant;
-    let answer_at = context.clock.now() + denial.delay();
     let are_keys_current = match former.issuer_lacking_key(credentials) {
         Some(issuer) => key_updates::request(context, issuer).await,
         None => false,
@@ -190,9 +189,8 @@ async fn reconsider(
         let text = "the token's key (kid) is not known, and the issuer's keys have not been read again yet";
         denial.refusal = OpenRefused::passing(ErrorCode::Deadline, text, UNKNOWN_KEY_RETRY_MS);
     }
-    // Also if it is not confirmed: guesses are recorded, delayed and limited during an outage too.
+    // Also if it is not confirmed: guesses are recorded and limited during an outage too.
     denial.record(context, client);
-    tokio::time::sleep_until(answer_at).await;
     Err(match caught_up {
         Ok(()) => denial.refusal,
         Err(unconfirmed) => unconfirmed,

@@ -3,17 +3,12 @@
 //! Users type tokens and passwords into the wrong field. So log lines and the audit trail get nothing that a client has
 //! sent, unless it is verified: the name of a principal that exists, or the subject of a certificate or of a signed token.
 
-use std::time::Duration;
-
 use crate::context::GatewayContext;
 use crate::session::open::ClientAddress;
 use crate::session::refusal::OpenRefused;
 use quorate_domain::security::store::SYSTEM_HANDLER;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::telemetry::{event, metrics};
-
-/// Shortest delay of the answer to a wrong password or token.
-const WRONG_CREDENTIALS_DELAY: Duration = Duration::from_millis(200);
 
 /// Why a client was not authenticated.
 #[derive(Debug)]
@@ -73,14 +68,6 @@ impl Denial {
             false => OpenRefused::new(code, cause),
         };
         Self { reason: Some(cause.to_owned()), ..Self::new(shown, refusal) }
-    }
-
-    /// The shortest time from the decision to the answer.
-    pub(super) fn delay(&self) -> Duration {
-        match self.shown {
-            Shown::Password | Shown::Token => WRONG_CREDENTIALS_DELAY,
-            Shown::Nothing | Shown::Certificate => Duration::ZERO,
-        }
     }
 
     /// Writes the log line, and counts the refusal for the metrics and the audit trail.

@@ -9,12 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use ring::hmac;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::session::credentials::guesses::{Guess, Guesses, Tag, Tried};
+use crate::session::credentials::password::early_checks::EarlyChecks;
 use crate::session::credentials::password::{Passwords, Verdict, WAITING_MAX};
 use crate::session::credentials::secret::NoEntropy;
-use quorate_domain::limits::Limit;
+use quorate_domain::limits::{Limit, PASSWORD_BYTES_MAX};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::rate_limit::{AddressRateLimiters, NetworkQueues, Quota};
 use quorate_runtime::supervisor::Supervisor;
@@ -28,14 +30,17 @@ pub(crate) const UNGUESSABLE_BYTES: usize = 64;
 const REMEMBERED: Quota = Quota { count: 10, per_s: 1 };
 /// After how many of them a network shares its turn with others that guess.
 const GUESSING: f64 = 1.5;
+/// The passwords of refused logins that wait for an early check, and their longest wait.
+const RETRIES_MAX: usize = 256;
+const RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// The password that a client shows for a principal.
 #[derive(Clone, Copy)]
-pub(super) struct Login<'a> {
+pub(crate) struct Login<'a> {
     /// `None`: an address that many clients share, whose guesses are not limited.
-    pub(super) network: Option<IpAddr>,
-    pub(super) principal: &'a str,
-    pub(super) password: &'a str,
+    pub(crate) network: Option<IpAddr>,
+    pub(crate) principal: &'a str,
+    pub(crate) password: &'a str,
 }
 
 /// The gate before the checker.
@@ -53,6 +58,8 @@ pub(crate) struct PasswordGate {
     proxied: NetworkQueues,
     /// The turn of the networks that guess.
     shared_turn: tokio::sync::Mutex<()>,
+    early: EarlyChecks,
+    retries: Arc<Semaphore>,
 }
 
 impl PasswordGate {
@@ -72,6 +79,8 @@ impl PasswordGate {
             queues: NetworkQueues::new(NETWORK_CHECKS_MAX).with_turns(turns),
             proxied: NetworkQueues::new(WAITING_MAX).with_turns(turns),
             shared_turn: tokio::sync::Mutex::new(()),
+            early: EarlyChecks::default(),
+            retries: Arc::new(Semaphore::new(RETRIES_MAX)),
         })
     }
 
@@ -99,6 +108,7 @@ impl PasswordGate {
             return Ok(Verdict::Right);
         }
         let (gate, threads) = (Arc::clone(self), supervisor.clone());
+        let early = self.await_early_check(login, stored);
         let (stored, password) = (stored.map(str::to_owned), password.to_owned());
         let waits = Arc::new(());
         let caller = Arc::downgrade(&waits);
@@ -106,8 +116,53 @@ impl PasswordGate {
             gate.check_in_turn(&threads, network, guess, stored.as_deref(), &password, &caller)
                 .await
         };
-        // An error: the node stops.
-        Ok(supervisor.complete("password in its queue", check).await.unwrap_or(Verdict::Busy))
+        tokio::select! {
+            biased;
+            // An error: the node stops.
+            verdict = supervisor.complete("password in its queue", check) => {
+                Ok(verdict.unwrap_or(Verdict::Busy))
+            }
+            () = early => {
+                lock(&self.guesses).was_right(guess, self.clock.now());
+                Ok(Verdict::Right)
+            }
+        }
+    }
+
+    /// Completes only if an [early check](super::password::early_checks) finds the password right. Cancel-safe.
+    pub(crate) async fn await_early_check(&self, login: Login<'_>, stored: Option<&str>) {
+        let Login { network, principal, password } = login;
+        let may_guess = password.len() <= PASSWORD_BYTES_MAX && self.waits(login).is_none();
+        match stored.filter(|_| may_guess) {
+            Some(stored) => {
+                self.early.offer(network, self.tag(network, &[principal]), stored, password).await;
+            }
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Lets the password of a login that found no room wait for an early check all the same. If it is right, the client's next
+    /// attempt does not queue behind unknown names.
+    pub(crate) fn prepare_retry(
+        self: &Arc<Self>,
+        supervisor: &Supervisor,
+        Login { network, principal, password }: Login<'_>,
+        stored: Option<String>,
+    ) {
+        let guesser = self.tag(network, &[principal]);
+        let Some(stored) = stored.filter(|_| !self.early.is_spent(guesser)) else { return };
+        let Ok(place) = Arc::clone(&self.retries).try_acquire_owned() else { return };
+        let (gate, mut stop) = (Arc::clone(self), supervisor.stop_signal());
+        let (principal, password) = (principal.to_owned(), password.to_owned());
+        supervisor.spawn("password before its retry", async move {
+            let login = Login { network, principal: &principal, password: &password };
+            tokio::select! {
+                () = gate.await_early_check(login, Some(&stored)) => gate.logged_in(login),
+                () = tokio::time::sleep(RETRY_TIME) => {}
+                () = stop.stopped() => {}
+            }
+            drop(place);
+        });
     }
 
     /// Whether the principal has logged in from this network with a password.
@@ -165,7 +220,12 @@ impl PasswordGate {
         if caller.strong_count() == 0 && self.passwords.may_skip(stored) {
             return Verdict::Busy;
         }
-        let verdict = self.passwords.check(supervisor, stored, password).await;
+        let verdict = match stored {
+            None if password.len() <= PASSWORD_BYTES_MAX => {
+                self.check_nobody(supervisor, network, password).await
+            }
+            _ => self.passwords.check(supervisor, stored, password).await,
+        };
         match verdict {
             Verdict::Right => lock(&self.guesses).was_right(guess, self.clock.now()),
             Verdict::Wrong => {
@@ -177,6 +237,29 @@ impl PasswordGate {
             Verdict::Busy => {}
         }
         verdict
+    }
+
+    /// Computes exactly one hash for a name that does not exist: for a neighbour, if one waits.
+    async fn check_nobody(
+        &self,
+        supervisor: &Supervisor,
+        network: Option<IpAddr>,
+        password: &str,
+    ) -> Verdict {
+        while let Some(candidate) = self.early.take(network) {
+            if self.passwords.is_proven(&candidate.stored, &candidate.password) {
+                self.early.was_right(candidate);
+                continue;
+            }
+            let stored = Some(candidate.stored.as_str());
+            match self.passwords.check(supervisor, stored, &candidate.password).await {
+                Verdict::Right => self.early.was_right(candidate),
+                Verdict::Wrong => {}
+                Verdict::Busy => return Verdict::Busy,
+            }
+            return Verdict::Wrong;
+        }
+        self.passwords.check(supervisor, None, password).await
     }
 
     fn is_guessing(&self, network: Option<IpAddr>) -> bool {
@@ -332,6 +415,57 @@ mod tests {
         assert_eq!(check(login(1, "lamp", "abandoned")).now_or_never(), None);
         assert_eq!(check(login(1, "lamp", "awaited")).await, Ok(Verdict::Wrong));
         assert_eq!(gate.passwords.counts().0, before + 2);
+    }
+
+    /// The verdicts for `logins`, which arrive after 50 unknown names, and the number of hashes that precede each.
+    async fn behind_unknown_names(logins: &[(&str, &str, bool)]) -> Vec<(Verdict, u64)> {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let place = gate.queues.join(login(1, "", "").network).unwrap();
+        let turn = place.turn().await;
+        let names: Vec<_> = (0..50).map(|number| format!("nobody {number}")).collect();
+        let all = names.iter().map(|it| (it.as_str(), "guess", false)).chain(logins.to_vec());
+        let checks = all.map(async |(name, password, exists)| {
+            let stored = exists.then_some(stored.as_str());
+            let verdict = gate.check(&supervisor, login(1, name, password), stored).await;
+            (verdict.unwrap(), gate.passwords.counts().0)
+        });
+        let release = async {
+            while gate.queues.waiting() <= names.len() + logins.len() {
+                tokio::task::yield_now().await;
+            }
+            drop(turn);
+        };
+        tokio::join!(join_all(checks), release).0.split_off(names.len())
+    }
+
+    #[tokio::test]
+    async fn only_a_right_password_passes_the_unknown_names_of_its_network() {
+        let logins = [("ann", "typo", true), ("bob", "right", true), ("eve", "typo", false)];
+        let results = behind_unknown_names(&logins).await;
+        assert_eq!(results, [(Verdict::Wrong, 51), (Verdict::Right, 2), (Verdict::Wrong, 52)]);
+    }
+
+    #[tokio::test]
+    async fn a_guesser_gets_one_early_check() {
+        let results = behind_unknown_names(&[("ann", "typo", true), ("ann", "right", true)]).await;
+        assert_eq!(results, [(Verdict::Wrong, 51), (Verdict::Right, 52)]);
+    }
+
+    #[tokio::test]
+    async fn the_right_password_of_a_refused_login_is_known_at_its_retry() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        for (name, password) in [("ann", "typo"), ("bob", "right")] {
+            gate.prepare_retry(&supervisor, login(1, name, password), Some(stored.clone()));
+            tokio::task::yield_now().await;
+        }
+        for name in ["a", "b", "c"] {
+            assert_eq!(
+                gate.check(&supervisor, login(1, name, "x"), None).await,
+                Ok(Verdict::Wrong)
+            );
+        }
+        let is_known = |name| gate.has_logged_in(login(1, "", "").network, name);
+        assert_eq!(["ann", "bob"].map(is_known), [false, true]);
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 mod attach;
 pub mod by_client_id;
 pub mod handover;
+mod login_turn;
 pub mod precondition;
 mod properties;
 mod rebalance;
@@ -229,9 +230,7 @@ async fn admit(
 ) -> Result<Admitted, OpenRefused> {
     let may_skip = || {
         let Credentials::Password { principal, .. } = &hello.credentials else { return false };
-        let view = context.replication.shared_view();
-        let stored = view.configuration().security().store().principal(principal);
-        context.credentials.passwords.may_skip(stored.map(|stored| &*stored.password))
+        context.credentials.passwords.may_skip(context.stored_password(principal).as_deref())
     };
     // Any other client keeps its place among the handshakes, which limits the rate of its guesses.
     let left = async {

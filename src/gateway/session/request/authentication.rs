@@ -72,6 +72,9 @@ pub(super) async fn reauthenticate(
     let text = "the read needs a session";
     let epoch = epoch.ok_or_else(|| refused(ErrorCode::NoSuchSession, text, None))?;
     let shown = Box::pin(authenticate(context, &reader.client, credentials)).await;
+    if let Err(refusal) = &shown {
+        context.delay_login_refusal(None, refusal).await;
+    }
     let Authenticated { principal, roles, properties, seen } =
         shown.map_err(|OpenRefused { code, text, retry_ms, .. }| refused(code, &text, retry_ms))?;
     if *principal != *reader.principal {

@@ -1,5 +1,6 @@
 //! Devices that share an address: neither their number nor a faulty one keeps the others out.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,7 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::device::{Device, FIVE, Login, packet, serve_mqtt, text};
-use crate::harness::{Node, PATIENCE, soon};
+use crate::fronts::web_socket::serve_web;
+use crate::harness::{Counter, Node, PATIENCE, soon};
 
 const BAD_CREDENTIALS: u8 = 0x86;
 
@@ -105,4 +107,62 @@ async fn a_connect_whose_client_has_given_up_takes_over_no_session() {
     soon(earlier.read_exact(&mut answer)).await.unwrap();
     assert_ne!(answer, [0x20, 2, 0, 0]);
     assert!(pump.publish("pump/state", "on", false).await < 0x80);
+}
+
+/// A crowd that is larger than the login slots of its address sends `login` to the port that `port_of` chooses.
+async fn refusals_keep_no_neighbour_waiting(
+    port_of: impl Fn(SocketAddr, SocketAddr) -> SocketAddr,
+    login: impl Fn(SocketAddr) -> Vec<u8>,
+) {
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    let (refusal_delay, handshake_timeout) = (2 * PATIENCE, 2 * PATIENCE);
+    let node =
+        Node::start_with(GatewayLimits { refusal_delay, handshake_timeout, ..Default::default() })
+            .await;
+    let (mqtt, (_, web)) = (serve_mqtt(&node).await, serve_web(&node).await);
+    let (port, mut crowd) = (port_of(mqtt, web), Vec::new());
+    let refused = Counter::of("quorate_authentications_failed_total", "");
+    for number in 0..600 {
+        let mut stream = TcpStream::connect(port).await.unwrap();
+        stream.write_all(&login(port)).await.unwrap();
+        crowd.push(stream);
+        if number == 0 {
+            refused.rises_by(1.0).await;
+        }
+    }
+    Device::connect(mqtt, FIVE).await;
+    // The first one had no neighbours, so it still waits. A WebSocket has had the response to its upgrade.
+    let mut answer = Vec::new();
+    let _is_empty = crowd[0].try_read_buf(&mut answer);
+    assert!(answer.is_empty() || answer.starts_with(b"HTTP/1.1 101"), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_credentials_over_mqtt_keep_no_neighbour_waiting() {
+    let credentials = [text(""), text("admin"), text("old")].concat();
+    let connect = packet(0x10, &[&text("MQTT"), &[4, 0xc2, 0, 0], &credentials]);
+    refusals_keep_no_neighbour_waiting(|mqtt, _| mqtt, |_| connect.clone()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_credentials_over_http_keep_no_neighbour_waiting() {
+    let request = |web| {
+        format!("GET /v1/topics/a HTTP/1.1\r\nHost: {web}\r\nAuthorization: Bearer old\r\n\r\n")
+    };
+    refusals_keep_no_neighbour_waiting(|_, web| web, |web| request(web).into()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_credentials_over_websocket_keep_no_neighbour_waiting() {
+    let hello = br#"{"hello":{"version":1,"client":"test","credentials":{"token":"old"}}}"#;
+    let login = |web| {
+        let head = format!(
+            "GET /v1/ws HTTP/1.1\r\nHost: {web}\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
+            Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+            Sec-WebSocket-Protocol: quorate.json.1\r\n\r\n"
+        );
+        [head.as_bytes(), &[0x81, 0x80 | hello.len() as u8, 0, 0, 0, 0], hello].concat()
+    };
+    refusals_keep_no_neighbour_waiting(|_, web| web, login).await;
 }

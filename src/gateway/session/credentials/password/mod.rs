@@ -9,6 +9,7 @@
 //!
 //! The passwords of clients that log in come through `password_gate.rs`, which limits guesses.
 
+pub(super) mod early_checks;
 mod proofs;
 pub(crate) mod sharing;
 

@@ -1,0 +1,110 @@
+//! The waiting passwords of existing principals, which can be checked in the turn of a name that does not exist.
+//!
+//! Such a turn must compute a hash, or its duration would reveal that the name is unknown. Any hash will do, so it checks a
+//! neighbour's password. Only a right password leaves its queue early. A wrong one is checked again in its own turn, so the
+//! time of a refusal still says nothing about the name.
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::oneshot;
+
+use crate::session::credentials::guesses::Tag;
+
+/// One more clears them. Each has cost a check, so that gives a guesser one further guess in several minutes at best.
+const SPENT_MAX: usize = 16_384;
+
+/// A network, and the place of a password among its waiting ones.
+type Place = (Option<IpAddr>, u64);
+
+#[derive(Debug, Default)]
+pub(in crate::session::credentials) struct EarlyChecks(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    waiting: BTreeMap<Place, Candidate>,
+    offered: u64,
+    /// The guessers whose early check was not right. They get no other, because the limit on guesses cannot count these
+    /// checks without revealing which names have had one.
+    spent: HashSet<Tag>,
+}
+
+/// A password that waits.
+pub(in crate::session::credentials) struct Candidate {
+    pub(in crate::session::credentials) stored: String,
+    pub(in crate::session::credentials) password: String,
+    /// A keyed hash of the network and the principal.
+    guesser: Tag,
+    right: oneshot::Sender<()>,
+}
+
+impl std::fmt::Debug for Candidate {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Candidate").finish_non_exhaustive()
+    }
+}
+
+/// Withdraws a password when it is dropped.
+struct Offer<'a>(&'a EarlyChecks, Place);
+
+impl EarlyChecks {
+    /// Completes only if the password is found right. Cancel-safe.
+    pub(in crate::session::credentials) async fn offer(
+        &self,
+        network: Option<IpAddr>,
+        guesser: Tag,
+        stored: &str,
+        password: &str,
+    ) {
+        let (right, is_right) = oneshot::channel();
+        let (stored, password) = (stored.to_owned(), password.to_owned());
+        let _offer = {
+            let mut state = self.lock();
+            state.offered += 1;
+            let place = (network, state.offered);
+            state.waiting.insert(place, Candidate { stored, password, guesser, right });
+            Offer(self, place)
+        };
+        if is_right.await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Takes the network's oldest password that may have an early check.
+    pub(in crate::session::credentials) fn take(
+        &self,
+        network: Option<IpAddr>,
+    ) -> Option<Candidate> {
+        let mut state = self.lock();
+        loop {
+            let (&place, _) = state.waiting.range((network, 0)..=(network, u64::MAX)).next()?;
+            let candidate = state.waiting.remove(&place)?;
+            if state.spent.len() >= SPENT_MAX {
+                state.spent.clear();
+            }
+            if state.spent.insert(candidate.guesser) {
+                return Some(candidate);
+            }
+        }
+    }
+
+    pub(in crate::session::credentials) fn is_spent(&self, guesser: Tag) -> bool {
+        self.lock().spent.contains(&guesser)
+    }
+
+    pub(in crate::session::credentials) fn was_right(&self, candidate: Candidate) {
+        self.lock().spent.remove(&candidate.guesser);
+        let _has_left = candidate.right.send(());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Offer<'_> {
+    fn drop(&mut self) {
+        self.0.lock().waiting.remove(&self.1);
+    }
+}
