@@ -138,7 +138,7 @@ limits! {
     LargeBodies = "large_bodies", Item("HTTP connection"), Fixed(8),
         "large bodies at a time", "wait for the earlier responses";
     HttpSessions = "http_sessions", Item("node"), Fixed(1_024),
-        "HTTP clients that are logging in or are busy backends", "retry later";
+        "HTTP clients that are busy backends", "retry later";
     Logins = "logins", Item("node"), Fixed(1_024),
         "logins of one kind in progress (a ninth of them from one address)", "retry later";
     PasswordChecks = "password_checks", Item("address"), Fixed(256),

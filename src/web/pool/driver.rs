@@ -45,6 +45,8 @@ pub(super) struct Start {
     pub(super) accounts: Arc<Accounts>,
     /// Set when the credentials have been accepted.
     pub(super) admitted: Arc<OnceLock<Admitted>>,
+    /// Closes when nobody can send the session a request any more.
+    pub(super) wanted: watch::Receiver<()>,
 }
 
 /// Something that the session is to carry out.
@@ -168,7 +170,7 @@ struct Driver {
 
 /// Opens a session and carries out what comes, until nothing has come for a while.
 pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
-    let Start { context, client, credentials, accounts, admitted } = start;
+    let Start { context, client, credentials, accounts, admitted, mut wanted } = start;
     let network = client.network;
     let hello = http_hello("web", credentials, HEARTBEAT_MAX);
     let failure = match Box::pin(open_session(
@@ -177,7 +179,7 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
         hello,
         NATIVE,
         ConnectionKind::PooledSession,
-        std::future::pending(),
+        async { _ = wanted.changed().await },
     ))
     .await
     {

@@ -70,6 +70,9 @@ struct PooledSession {
     requests: mpsc::Sender<Asked>,
     /// Set when the credentials have been accepted.
     admitted: Arc<OnceLock<Admitted>>,
+    /// A login stops waiting for its turn when the pool and all requests have dropped this. The pool's size and the connections
+    /// therefore bound the waiting logins.
+    _interest: watch::Sender<()>,
 }
 
 /// Whose credentials were accepted.
@@ -141,7 +144,8 @@ impl SessionPool {
         pool.remove(&tag);
         make_room(&mut pool, now)?;
         let (requests, received) = mpsc::channel(WAITING_MAX);
-        let caller = PooledSession { requests, admitted: Arc::default() };
+        let (_interest, wanted) = watch::channel(());
+        let caller = PooledSession { requests, admitted: Arc::default(), _interest };
         let pooled = Pooled {
             caller: caller.clone(),
             network: client.network,
@@ -160,6 +164,7 @@ impl SessionPool {
             credentials: credentials.clone(),
             accounts: Arc::clone(&self.accounts),
             admitted: Arc::clone(&caller.admitted),
+            wanted,
         };
         context.supervisor.spawn("web caller", driver::run(start, received));
         Ok(caller)
@@ -233,15 +238,12 @@ fn make_room(pool: &mut HashMap<[u8; 32], Pooled>, now: Instant) -> Result<(), P
         count.is_some_and(|count| *count > NETWORK_CALLERS_MAX)
     };
     // The class of the new client is unknown yet. A displaced session finishes its requests, and the next one opens another.
-    let is_end_user = |pooled: &Pooled| {
-        pooled
-            .caller
-            .admitted
-            .get()
-            .is_some_and(|it| it.buffers.holder().class == ClientClass::EndUser)
+    let is_trusted = |pooled: &Pooled| {
+        let admitted = pooled.caller.admitted.get();
+        admitted.is_some_and(|it| it.buffers.holder().class != ClientClass::EndUser)
     };
     let may_end = |pooled: &Pooled| {
-        is_over(pooled) || now >= pooled.used_at + UNUSED_TIME || is_end_user(pooled)
+        is_over(pooled) || now >= pooled.used_at + UNUSED_TIME || !is_trusted(pooled)
     };
     let unused = pool.iter().filter(|(_, pooled)| may_end(pooled));
     let longest = unused.min_by_key(|(_, pooled)| (!is_over(pooled), pooled.used_at));
@@ -287,7 +289,8 @@ pub(crate) mod tests {
 
     fn session_of_ann(now: Instant) -> (Pooled, mpsc::Receiver<Asked>) {
         let (requests, received) = mpsc::channel(1);
-        let caller = PooledSession { requests, admitted: Arc::default() };
+        let _interest = watch::Sender::new(());
+        let caller = PooledSession { requests, admitted: Arc::default(), _interest };
         let principal = "ann".to_owned();
         let (opened_at, used_at) = (now, now);
         let (network, by_token, version, entry) = (None, false, 0, 1);
@@ -346,6 +349,17 @@ pub(crate) mod tests {
         caller.ended().await;
     }
 
+    fn admit(pooled: &Pooled, class: ClientClass) {
+        let memory = quorate_runtime::memory::Buffers::new(Clock::system(), || 0);
+        let admitted = Admitted {
+            session: SessionId(1),
+            account: account(&SessionPool::new()),
+            buffers: memory.account("".into(), class, || ()),
+            ends: watch::channel(()).1,
+        };
+        pooled.caller.admitted.set(admitted).unwrap();
+    }
+
     #[test]
     fn a_full_pool_ends_what_is_unused() {
         let now = Clock::system().now();
@@ -354,6 +368,7 @@ pub(crate) mod tests {
         for number in 0..CALLERS_MAX {
             make_room(&mut pool, now).unwrap();
             let (pooled, received) = session_of_ann(now + Duration::from_millis(number as u64));
+            admit(&pooled, ClientClass::Backend);
             receivers.push(received);
             let mut tag = [0; 32];
             tag[..8].copy_from_slice(&number.to_le_bytes());
@@ -366,6 +381,7 @@ pub(crate) mod tests {
 
         // A network that uses most of them all the time keeps nobody out.
         let (newest, received) = session_of_ann(now);
+        admit(&newest, ClientClass::Backend);
         receivers.push(received);
         pool.insert([9; 32], newest);
         for pooled in pool.values_mut().take(NETWORK_CALLERS_MAX + 1) {
@@ -379,27 +395,25 @@ pub(crate) mod tests {
     #[test]
     fn busy_end_users_keep_nobody_out_of_the_pool() {
         let now = Clock::system().now();
-        let memory = quorate_runtime::memory::Buffers::new(Clock::system(), || 0);
-        let account = account(&SessionPool::new());
         let mut receivers = Vec::new();
         let mut pool = HashMap::default();
         for number in 0..CALLERS_MAX + 100 {
             make_room(&mut pool, now).unwrap();
             let (pooled, received) = session_of_ann(now + Duration::from_millis(number as u64));
-            let class = if number == 0 { ClientClass::Backend } else { ClientClass::EndUser };
-            let buffers = memory.account("".into(), class, || ());
-            let admitted = Admitted {
-                session: SessionId(1),
-                account: Arc::clone(&account),
-                buffers,
-                ends: watch::channel(()).1,
-            };
-            pooled.caller.admitted.set(admitted).unwrap();
+            match number {
+                0 => admit(&pooled, ClientClass::Backend),
+                _ if number % 2 == 0 => admit(&pooled, ClientClass::EndUser),
+                _ => {}
+            }
             receivers.push(received);
             let mut tag = [0; 32];
             tag[..8].copy_from_slice(&number.to_le_bytes());
             pool.insert(tag, pooled);
         }
         assert!(pool.len() == CALLERS_MAX && pool.contains_key(&[0; 32]));
+        assert!(
+            !pool.keys().any(|tag| tag[..2] == [1, 0]),
+            "an unfinished login has kept its place"
+        );
     }
 }

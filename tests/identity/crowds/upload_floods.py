@@ -1,12 +1,13 @@
 """Crowds begin uploads as fast as one core can send them, and neighbours at their address upload meanwhile."""
 
 import asyncio
+import base64
 import selectors
 import signal
 import socket
 import time
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import cycle, repeat
@@ -24,25 +25,33 @@ FLOOD_S, PAUSE_S = 12, 0.5
 VALUE = b"v" * 500_000
 # Each connection replaces this in its request with a new number.
 MADE_UP = "########"
+GUESSERS, GUESSING_ADDRESSES = 12_000, [f"127.0.1.{number}" for number in range(1, 65)]
 NEIGHBOURS = ("ann", "bob", "backend")
 
 
-def connected(port: int, due: deque[float]) -> Iterator[socket.socket]:
+def connected(port: int, due: deque[float], sources: Iterator[tuple[str, int] | None]) -> Iterator[socket.socket]:
     while due and due[0] <= time.monotonic():
         due.popleft()
-        yield socket.create_connection(("127.0.0.1", port))
+        yield socket.create_connection(("127.0.0.1", port), source_address=next(sources))
 
 
-def flood(port: int, beginning: bytes, until: float, uploaders: int, connects_first: bool) -> int:
+def flood(
+    port: int,
+    beginning: Callable[[int], bytes],
+    until: float,
+    uploaders: int,
+    connects_first: bool,
+    sources: Iterator[tuple[str, int] | None],
+) -> int:
     """Returns the number of connections. Coroutines would be slower than the node, and no crowd would build up."""
     due, count = deque([0.0] * uploaders), 0
     with selectors.DefaultSelector() as waiting:
         while time.monotonic() < until:
-            links = connected(port, due)
+            links = connected(port, due, sources)
             for link in list(links) if connects_first else links:
                 link.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
                 with suppress(OSError):
-                    link.send(beginning.replace(MADE_UP.encode(), b"%08d" % count, 1), socket.MSG_DONTWAIT)
+                    link.send(beginning(count), socket.MSG_DONTWAIT)
                 waiting.register(link, selectors.EVENT_READ, link)
                 count += 1
             for ended, _ in waiting.select(0.01):
@@ -67,16 +76,41 @@ async def upload_flood(
     cluster: Cluster, wrong_token: str = "", uploaders: int = UPLOADERS, connects_first: bool = False
 ) -> None:
     """With a wrong token, the crowd's requests wait for their refusal. One neighbour shows a new token each time."""
+    authorization = f"Bearer {wrong_token}" if wrong_token else cluster.authorization("greedy")
+    beginning = upload_beginning(cluster, authorization, len(VALUE))
+
+    def numbered(number: int) -> bytes:
+        return beginning.replace(MADE_UP.encode(), b"%08d" % number, 1)
+
+    await upload_beside(cluster, numbered, uploaders, connects_first, repeat(None))
+
+
+async def scattered_password_flood(cluster: Cluster) -> None:
+    """Unknown user names come from so many addresses that the limits for each address do not bound their sum."""
+
+    def request(number: int) -> bytes:
+        credentials = base64.b64encode(b"nobody%d:guess" % number)
+        return b"GET /v1/topics/news HTTP/1.1\r\nHost: node\r\nAuthorization: Basic %b\r\n\r\n" % credentials
+
+    await upload_beside(cluster, request, GUESSERS, False, cycle((address, 0) for address in GUESSING_ADDRESSES))
+
+
+async def upload_beside(
+    cluster: Cluster,
+    beginning: Callable[[int], bytes],
+    uploaders: int,
+    connects_first: bool,
+    sources: Iterator[tuple[str, int] | None],
+) -> None:
     for name in (*NEIGHBOURS, "greedy"):
         assert cluster.request(name, "PUT", f"/v1/topics/{name}", b"first")[0] == 201
     cluster.put("newcomer", b"first", 0)
     users = {name: repeat(name) for name in NEIGHBOURS} | {"newcomer": cycle(cluster.users(200))}
-    authorization = f"Bearer {wrong_token}" if wrong_token else cluster.authorization("greedy")
     until = time.monotonic() + FLOOD_S
     with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
-        port, beginning = cluster.port("web_listen", 0), upload_beginning(cluster, authorization, len(VALUE))
+        port = cluster.port("web_listen", 0)
         connections, neighbours = await asyncio.gather(
-            asyncio.to_thread(flood, port, beginning, until, uploaders, connects_first),
+            asyncio.to_thread(flood, port, beginning, until, uploaders, connects_first, sources),
             asyncio.gather(*(asyncio.to_thread(upload, cluster, *each, until) for each in users.items())),
         )
     print(f"       {connections} connections have raised the node and its sockets to {peak.result():.0f} MiB.")
@@ -119,4 +153,5 @@ FULL_CHECKS: Checks = {
     "large_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS), SETTINGS),
     "made_up_upload_flood": (partial(upload_flood, wrong_token=MADE_UP, uploaders=MANY_UPLOADERS), SETTINGS),
     "prepared_upload_flood": (partial(upload_flood, uploaders=MANY_UPLOADERS, connects_first=True), SETTINGS),
+    "scattered_password_flood": (scattered_password_flood, SETTINGS),
 }
