@@ -16,7 +16,10 @@ async fn add(client: &Client, path: &str) -> Option<ErrorCode> {
         client.add_topic(path, TopicType::Binary).await?;
         client.set(path, Value::Binary(&vec![7; 100_000])).await
     };
-    soon(added).await.err().map(|error| error.code().unwrap())
+    let error = soon(added).await.err()?;
+    let names_limit = error.to_string().ends_with(" bytes of the state limit");
+    assert!(names_limit || error.code() != Some(ErrorCode::StateLimit), "{error}");
+    error.code()
 }
 
 /// Adds topics to a branch until one is refused; how many were added.

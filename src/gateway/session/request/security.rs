@@ -273,7 +273,7 @@ async fn prepare(
                 };
                 hashed += 1;
                 if hashed > PASSWORDS_MAX {
-                    let (what, limit) = ("passwords in clear text in a script", PASSWORDS_MAX);
+                    let (what, limit) = ("passwords in clear text in each script", PASSWORDS_MAX);
                     return Err(problem(Problem::TooMany { what, limit }));
                 }
                 // A script that is only checked needs a hash, and not the time that a real one takes.

@@ -282,20 +282,11 @@ impl Session {
             _ => {}
         }
         if let &Outcome::Rejected(reason) = outcome
-            && reason == Rejection::QueueFull
+            && let Some(text) = self
+                .describe_limit(reason, log, || topic.and_then(|topic| self.path_of(topic, log)))
         {
-            let path = topic.and_then(|topic| self.path_of(topic, log));
-            let text =
-                describe_full(&self.context.replication.shared_view(), path.as_ref(), reason);
-            out.push(refused_reply(request, index, ErrorCode::QueueFull, text));
+            out.push(refused_reply(request, index, refusal::code(reason), text));
             return Ok(());
-        }
-        if matches!(outcome, Outcome::Rejected(Rejection::QuotaExceeded)) {
-            metrics::quota_refused();
-            if let Some(text) = topic.and_then(|topic| self.describe_quotas(topic, log)) {
-                out.push(refused_reply(request, index, ErrorCode::QuotaExceeded, text));
-                return Ok(());
-            }
         }
         out.push(match refusal::answer(outcome) {
             Answer::Plain(result) => Response::Acknowledged { request, index, result },
@@ -309,19 +300,14 @@ impl Session {
         let &Outcome::StepRejected { step, reason } = outcome else { return None };
         let path = path_of_step(command, step)?;
         let text = match reason {
-            Rejection::QuotaExceeded => {
-                metrics::quota_refused();
-                self.describe_quotas(NamedTopic::Path(path.clone()), Log::Cluster)
-            }
             Rejection::TooExpensive => {
                 Some("use fewer steps, or compare versions instead of large values".to_owned())
             }
-            full if full == Rejection::QueueFull => {
-                Some(describe_full(&self.context.replication.shared_view(), Some(&path), full))
-            }
             other => {
-                refusal::count(other);
-                other.exceeded().map(|it| it.to_string())
+                self.describe_limit(other, Log::Cluster, || Some(path.clone())).or_else(|| {
+                    refusal::count(other);
+                    other.exceeded().map(|it| it.to_string())
+                })
             }
         };
         let refused = InvalidRequest::new(refusal::code(reason), text.unwrap_or_default());
@@ -337,13 +323,31 @@ impl Session {
         }
     }
 
-    /// Names the quotas that apply to a topic. None if the topic or its quotas have been removed since.
-    fn describe_quotas(&self, topic: NamedTopic, log: Log) -> Option<String> {
-        let path = self.path_of(topic, log)?;
-        let view = self.context.replication.view();
-        let text = view.configuration().security().store().describe_quotas(&path);
-        (!text.is_empty())
-            .then(|| format!("free some room or raise the limit branch_quota, by which {text}"))
+    /// Names a limit whose value is in the state and not in the rejection. `None` for other rejections, and if the topic or
+    /// its quotas have been removed since.
+    fn describe_limit(
+        &self,
+        reason: Rejection,
+        log: Log,
+        path: impl FnOnce() -> Option<TopicPath>,
+    ) -> Option<String> {
+        let view = || self.context.replication.shared_view();
+        match reason {
+            Rejection::QuotaExceeded => {
+                metrics::quota_refused();
+                let quotas = view().configuration().security().store().describe_quotas(&path()?);
+                (!quotas.is_empty()).then(|| format!("by the limit branch_quota, {quotas}"))
+            }
+            Rejection::StateLimit if log == Log::Cluster => {
+                let limit = view().configuration().state_limit()?;
+                let (topics, all) = (limit.topics_bytes(), limit.bytes);
+                Some(format!("topics may fill {topics} of the {all} bytes of the state limit"))
+            }
+            full if full == Rejection::QueueFull => {
+                Some(describe_full(&view(), path().as_ref(), full))
+            }
+            _ => None,
+        }
     }
 }
 
