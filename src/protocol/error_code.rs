@@ -84,7 +84,8 @@ error_codes! {
     #[remedy = "Upgrade the nodes."]
     Version = 105, "the protocol version is not supported";
     /// More streams or unanswered reads than allowed.
-    #[remedy = "Retry after reading the responses to your earlier requests."]
+    #[remedy = "Retry after reading the responses to your earlier requests. After too many wrong passwords, wait for the \
+        time that the error names."]
     TooManyRequests = 106, "too many requests are open at once";
     /// A numbered command's bytes could not be decoded.
     #[remedy = "Check the command against the [limits](docs/reference/limits.md). If the client is newer than the \

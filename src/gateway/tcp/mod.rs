@@ -34,6 +34,7 @@ pub use self::proxy_protocol::fuzz_proxy_header;
 pub use self::proxy_protocol::skip_proxy_header;
 use self::proxy_protocol::{HeaderFault, Peek as _};
 pub(crate) use self::refused_handshakes::RefusedHandshakes;
+pub(crate) use self::slow_login::WAITING_LOGIN_BYTES;
 pub use self::socket_memory::MeteredStream;
 pub(crate) use self::socket_memory::SocketMemory;
 pub use self::tls::PortTls;

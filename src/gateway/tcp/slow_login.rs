@@ -13,8 +13,8 @@ use crate::context::set_aside::SetAside;
 use crate::session::refusal::OpenRefused;
 use quorate_transport::ConnectionPermit;
 
-/// A QUIC connection with its unread input, and the session that is being opened for it.
-const WAITING_BYTES: u64 = 64 * 1024;
+/// A connection with its unread input, and the session that is being opened for it.
+pub(crate) const WAITING_LOGIN_BYTES: u64 = 48 * 1024;
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 /// A client that takes longer for a step of its login is slow.
 const CLIENT_TIME: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ impl GatewayContext {
         let Some(permit) = permit.filter(|it| it.has_login_slot()) else { return step.await };
         let making_way = async {
             tokio::time::sleep(CLIENT_TIME).await;
-            self.keep_making_way(permit, |_| true).await
+            keep_making_way(permit, |network| self.cover(permit, network)).await
         };
         beside(step, making_way).await
     }
@@ -41,8 +41,14 @@ impl GatewayContext {
         login: impl Future<Output = T> + Unpin,
     ) -> T {
         let Some(permit) = permit.filter(|it| it.has_login_slot()) else { return login.await };
-        let is_slow = |network| self.credentials.gate.has_backlog(network);
-        beside(login, self.keep_making_way(permit, is_slow)).await
+        let gate = &self.credentials.gate;
+        let making_way = keep_making_way(permit, |network| match gate.has_backlog(network) {
+            false => None,
+            // The logins of a flood take their memory when they join their queue, and are refused without it.
+            true if gate.is_flooded(network) => self.cover(permit, network),
+            true => SetAside::take(self, network, WAITING_LOGIN_BYTES).map(Some),
+        });
+        beside(login, making_way).await
     }
 
     /// Waits before an answer that refuses a client, unless other clients of its address may need its login slot. The caller
@@ -68,31 +74,30 @@ impl GatewayContext {
     pub fn dismiss(&self, permit: Option<&ConnectionPermit>) {
         if let Some(permit) = permit {
             permit.socket().set_refused(true);
-            self.make_way(permit, |_| true);
+            permit.give_up_login_slot(|network| self.cover(permit, network));
         }
     }
 
-    /// Gives a scarce login slot up if the network's logins are slow, and the memory of this one is counted.
-    fn make_way(&self, permit: &ConnectionPermit, is_slow: impl Fn(IpAddr) -> bool) {
-        permit.give_up_login_slot(|network| match permit.is_tcp() {
-            _ if !is_slow(network) => None,
-            // The limit on socket buffers counts the memory of this login.
+    /// What counts the memory of a login without a slot; `None` if there is no room.
+    fn cover(&self, permit: &ConnectionPermit, network: IpAddr) -> Option<Option<SetAside>> {
+        match permit.is_tcp() {
+            // The limit on socket buffers counts it.
             true => Some(None),
-            false => SetAside::take(self, network, WAITING_BYTES).map(Some),
-        });
-    }
-
-    async fn keep_making_way(
-        &self,
-        permit: &ConnectionPermit,
-        is_slow: impl Fn(IpAddr) -> bool,
-    ) -> Infallible {
-        while permit.has_login_slot() {
-            self.make_way(permit, &is_slow);
-            tokio::time::sleep(REVIEW_INTERVAL).await;
+            false => SetAside::take(self, network, WAITING_LOGIN_BYTES).map(Some),
         }
-        std::future::pending().await
     }
+}
+
+/// Gives the login slot up as soon as it is scarce and `take_cover` allows it.
+async fn keep_making_way<T: Send + 'static>(
+    permit: &ConnectionPermit,
+    take_cover: impl Fn(IpAddr) -> Option<T>,
+) -> Infallible {
+    while permit.has_login_slot() {
+        permit.give_up_login_slot(&take_cover);
+        tokio::time::sleep(REVIEW_INTERVAL).await;
+    }
+    std::future::pending().await
 }
 
 async fn beside<T>(

@@ -491,6 +491,10 @@ events! {
     #[remedy = "The field `reason` names the claim. Check a token with `quorate security explain-token`, and correct the \
         `map` statement. See [Identity providers](docs/secure/providers.md)."]
     CLAIM_DROPPED = "Q-502";
+    /// A password was refused without a check, because its address has sent too many wrong ones for the principal.
+    #[remedy = "Correct the passwords of the clients at the address in the field `remote`, and give each device its own \
+        principal. See [Password guesses](docs/secure/threat-model.md#password-guesses)."]
+    GUESSES_LIMITED = "Q-503";
     /// The renewed certificate and CAs were loaded and are used for new connections.
     #[remedy = "Nothing."]
     CERTIFICATE_RENEWED = "Q-510";

@@ -147,6 +147,7 @@ impl Attempt<'_> {
         let Some(hash) = self.rules.hash_of(self.principal) else { return Ok(None) };
         match self.check(Some(hash), password).await? {
             Verdict::Right => {
+                self.context.credentials.gate.logged_in(self.login(password));
                 super::rehash::after_login(self.context, self.principal, hash, password);
                 Ok(Some(self.rules.known(self.principal)))
             }
@@ -158,7 +159,7 @@ impl Attempt<'_> {
     fn shown(&self) -> Result<ShownCredentials, OpenRefused> {
         let gate = &self.context.credentials.gate;
         if let Some(wait) = self.password.and_then(|password| gate.waits(self.login(password))) {
-            return Err(too_often(wait));
+            return Err(self.too_often(wait));
         }
         Ok(ShownCredentials {
             id: quorate_runtime::entropy::number()
@@ -254,7 +255,9 @@ impl Attempt<'_> {
     /// Checks the password against a stored one; none: it is wrong. Fails after too many guesses.
     async fn check(&self, stored: Option<&str>, password: &str) -> Result<Verdict, OpenRefused> {
         let (gate, supervisor) = (&self.context.credentials.gate, &self.context.supervisor);
-        gate.check(supervisor, self.login(password), stored).await.map_err(too_often)
+        gate.check(supervisor, self.login(password), stored)
+            .await
+            .map_err(|wait| self.too_often(wait))
     }
 
     fn login<'a>(&'a self, password: &'a str) -> Login<'a> {
@@ -280,6 +283,22 @@ impl Attempt<'_> {
         }
     }
 
+    fn too_often(&self, wait: Duration) -> OpenRefused {
+        metrics::authentication_failed("unchecked");
+        let principal = self.rules.store.principal(self.principal).map_or("", |_| self.principal);
+        tracing::warn!(
+            event = event::GUESSES_LIMITED,
+            principal,
+            remote = %self.client.remote,
+            "a password was not checked, because too many wrong ones came from its address"
+        );
+        let text = format!(
+            "too many wrong passwords for this principal came from this address; try again in {} s",
+            wait.as_secs() + 1
+        );
+        OpenRefused::later(ErrorCode::TooManyRequests, text, wait)
+    }
+
     /// A denial by a handler with its reason, or else by the store.
     fn denial(&self, shown: Shown, refusal: OpenRefused, by: Option<(&str, &str)>) -> Denial {
         let (verified, unverified) = match self.rules.store.principal(self.principal) {
@@ -296,10 +315,4 @@ impl Attempt<'_> {
             refusal,
         }
     }
-}
-
-fn too_often(wait: Duration) -> OpenRefused {
-    metrics::authentication_failed("unchecked");
-    let text = "too many wrong passwords for this principal came from this address";
-    OpenRefused::later(ErrorCode::TooManyRequests, text, wait)
 }

@@ -106,6 +106,17 @@ pub async fn authenticate_proposing(
     consider(context, Applicant { client, credentials, proposed }).await
 }
 
+/// Whether a password is the token of a trusted issuer, whose check needs no hash.
+pub(crate) fn is_trusted_token(context: &GatewayContext, principal: &str, password: &str) -> bool {
+    let view = context.replication.shared_view();
+    let store = view.configuration().security().store();
+    store.principal(principal).is_none() && token_of_issuer(store, password).is_some()
+}
+
+fn token_of_issuer<'a>(store: &SecurityStore, text: &'a str) -> Option<Token<'a>> {
+    Token::parse(text).ok().filter(|token| token.issuer(store).err() != Some(Fault::Issuer))
+}
+
 /// Whether this node's rules are recent enough to accept credentials.
 ///
 /// # Errors
@@ -333,9 +344,7 @@ impl Rules {
                 return None;
             }
         };
-        Token::parse(text)
-            .ok()
-            .filter(|token| token.issuer(&self.store).err() != Some(Fault::Issuer))
+        token_of_issuer(&self.store, text)
     }
 
     pub(super) fn by_web_token(

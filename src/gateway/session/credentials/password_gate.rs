@@ -18,6 +18,7 @@ use crate::session::credentials::password::{Passwords, Verdict, WAITING_MAX};
 use crate::session::credentials::secret::NoEntropy;
 use quorate_domain::limits::{Limit, PASSWORD_BYTES_MAX};
 use quorate_runtime::clock::Clock;
+use quorate_runtime::entropy::HashMap;
 use quorate_runtime::rate_limit::{AddressRateLimiters, NetworkQueues, Quota};
 use quorate_runtime::supervisor::Supervisor;
 
@@ -30,6 +31,8 @@ pub(crate) const UNGUESSABLE_BYTES: usize = 64;
 const REMEMBERED: Quota = Quota { count: 10, per_s: 1 };
 /// After how many of them a network shares its turn with others that guess.
 const GUESSING: f64 = 1.5;
+/// From this excess of wrong passwords on, the checks of a network count as a flood. Twice as much is remembered.
+const FLOOD_EXCESS: u8 = 8;
 /// The passwords of refused logins that wait for an early check, and their longest wait.
 const RETRIES_MAX: usize = 256;
 const RETRY_TIME: Duration = Duration::from_secs(5);
@@ -58,6 +61,8 @@ pub(crate) struct PasswordGate {
     proxied: NetworkQueues,
     /// The turn of the networks that guess.
     shared_turn: tokio::sync::Mutex<()>,
+    /// How many more of the latest checks were wrong than right, for the networks whose passwords wait.
+    wrong_excess: Mutex<HashMap<IpAddr, u8>>,
     early: EarlyChecks,
     retries: Arc<Semaphore>,
 }
@@ -79,6 +84,7 @@ impl PasswordGate {
             queues: NetworkQueues::new(NETWORK_CHECKS_MAX).with_turns(turns),
             proxied: NetworkQueues::new(WAITING_MAX).with_turns(turns),
             shared_turn: tokio::sync::Mutex::new(()),
+            wrong_excess: Mutex::default(),
             early: EarlyChecks::default(),
             retries: Arc::new(Semaphore::new(RETRIES_MAX)),
         })
@@ -113,8 +119,11 @@ impl PasswordGate {
         let waits = Arc::new(());
         let caller = Arc::downgrade(&waits);
         let check = async move {
-            gate.check_in_turn(&threads, network, guess, stored.as_deref(), &password, &caller)
-                .await
+            let stored = stored.as_deref();
+            let verdict =
+                gate.check_in_turn(&threads, network, guess, stored, &password, &caller).await;
+            network.inspect(|it| gate.record(*it, verdict));
+            verdict
         };
         tokio::select! {
             biased;
@@ -176,6 +185,25 @@ impl PasswordGate {
         self.queues.waiting_of(Some(network)) > self.passwords.running_max()
     }
 
+    /// Whether passwords of this network wait, and most of its latest ones were wrong. An ordinary fleet is no flood.
+    pub(crate) fn is_flooded(&self, network: IpAddr) -> bool {
+        self.has_backlog(network)
+            && lock(&self.wrong_excess).get(&network).is_some_and(|it| *it >= FLOOD_EXCESS)
+    }
+
+    fn record(&self, network: IpAddr, verdict: Verdict) {
+        let mut excesses = lock(&self.wrong_excess);
+        let excess = excesses.entry(network).or_default();
+        match verdict {
+            Verdict::Wrong => *excess = (*excess + 1).min(2 * FLOOD_EXCESS),
+            Verdict::Right => *excess = excess.saturating_sub(1),
+            Verdict::Busy => {}
+        }
+        if !self.queues.has_waiting(Some(network)) {
+            excesses.remove(&network);
+        }
+    }
+
     /// How long no authentication handler may be asked about this login.
     pub(super) fn waits(&self, login: Login<'_>) -> Option<Duration> {
         let guesser = self.guesser(login)?;
@@ -189,9 +217,10 @@ impl PasswordGate {
         }
     }
 
-    /// A handler has accepted this login.
+    /// This login was accepted.
     pub(super) fn logged_in(&self, login: Login<'_>) {
-        if let Some(guesser) = self.guesser(login) {
+        if login.network.is_some() {
+            let guesser = self.tag(login.network, &[login.principal]);
             lock(&self.guesses).logged_in(guesser);
         }
     }
@@ -246,7 +275,7 @@ impl PasswordGate {
         network: Option<IpAddr>,
         password: &str,
     ) -> Verdict {
-        while let Some(candidate) = self.early.take(network) {
+        while let Some(candidate) = self.early.take(network, self.clock.now()) {
             if self.passwords.is_proven(&candidate.stored, &candidate.password) {
                 self.early.was_right(candidate);
                 continue;
@@ -443,6 +472,21 @@ mod tests {
         let logins = [("ann", "typo", true), ("bob", "right", true), ("eve", "typo", false)];
         let results = behind_unknown_names(&logins).await;
         assert_eq!(results, [(Verdict::Wrong, 51), (Verdict::Right, 2), (Verdict::Wrong, 52)]);
+    }
+
+    #[test]
+    fn only_a_backlog_of_mostly_wrong_passwords_is_a_flood() {
+        let (gate, network) = (start().1, IpAddr::from([10, 0, 0, 1]));
+        let waiting: Vec<_> = (0..9).map(|_| gate.queues.join(Some(network))).collect();
+        let after = |verdicts: &[Verdict]| {
+            verdicts.repeat(20).into_iter().for_each(|it| gate.record(network, it));
+            gate.is_flooded(network)
+        };
+        let (wrong, right) = (Verdict::Wrong, Verdict::Right);
+        let floods = [after(&[wrong, right]), after(&[wrong, wrong, right]), after(&[right])];
+        assert_eq!(floods, [false, true, false]);
+        drop(waiting);
+        assert!(!after(&[wrong]) && lock(&gate.wrong_excess).is_empty());
     }
 
     #[tokio::test]

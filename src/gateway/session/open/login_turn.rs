@@ -6,20 +6,19 @@ use futures::FutureExt as _;
 
 use crate::context::GatewayContext;
 use crate::context::set_aside::SetAside;
+use crate::session::credentials::authenticate::is_trusted_token;
 use crate::session::credentials::password_gate::Login;
-use crate::session::network_permits::{NetworkPermits, login_key};
+use crate::session::network_permits::NetworkPermits;
 use crate::session::open::ClientAddress;
 use crate::session::refusal::OpenRefused;
+use crate::tcp::WAITING_LOGIN_BYTES;
 use quorate_protocol::handshake::Credentials;
-
-/// A connection whose login waits behind password checks.
-const WAITING_BYTES: u64 = 32 * 1024;
 
 impl GatewayContext {
     /// Takes a permit for a login from the permits of its kind, with `take`. `credentials` is `None` if the node will check none.
     ///
     /// # Errors
-    /// [`OpenRefused`] if `take` finds no permit, or the node has no memory for a further login that waits for password checks.
+    /// [`OpenRefused`] if `take` finds no permit, or the node has no memory for a further login that waits in a flood of wrong passwords.
     pub async fn take_login<'a, T, F: Future<Output = Option<T>>>(
         &'a self,
         client: &ClientAddress,
@@ -27,38 +26,41 @@ impl GatewayContext {
         take: impl Fn(&'a Arc<NetworkPermits>) -> F,
     ) -> Result<T, OpenRefused> {
         let (permits, gate) = (&self.permits, &self.credentials.gate);
-        let logins = match credentials.map(login_key) {
-            None | Some(("", _)) => &permits.handshakes,
-            Some((name, _)) if gate.has_logged_in(client.network, name) => {
-                &permits.repeated_handshakes
-            }
-            Some((principal, password)) => {
+        let logins = match credentials {
+            Some(Credentials::Password { principal, password })
+                if !is_trusted_token(self, principal, password) =>
+            {
                 let login = Login { network: client.network, principal, password };
-                let turn = Box::pin(take(&permits.password_handshakes));
-                match Box::pin(self.await_password_turn(login, turn)).await? {
+                let logins = match gate.has_logged_in(client.network, principal) {
+                    true => &permits.repeated_handshakes,
+                    false => &permits.password_handshakes,
+                };
+                let turn = Box::pin(self.await_password_turn(login, Box::pin(take(logins))));
+                match turn.await.ok_or_else(|| logins.refusal())? {
                     Some(taken) => return Ok(taken),
-                    None => &permits.repeated_handshakes,
+                    None => &permits.handshakes,
                 }
             }
+            _ => &permits.handshakes,
         };
         take(logins).await.ok_or_else(|| logins.refusal())
     }
 
-    /// Awaits the `turn` of a principal's first password at its address; `None` if an early check has found it right.
+    /// Awaits the `turn` of a password. `Some(None)`: an early check has found it right, so it needs no further hash.
     async fn await_password_turn<T>(
         &self,
         login: Login<'_>,
         mut turn: impl Future<Output = Option<T>> + Unpin,
-    ) -> Result<Option<T>, OpenRefused> {
+    ) -> Option<Option<T>> {
         let gate = &self.credentials.gate;
         let stored = || self.stored_password(login.principal);
         let waiting = async {
             if let Some(taken) = (&mut turn).now_or_never() {
                 return taken.map(Some);
             }
-            // The connection gives its login slot up for so long a wait, so something else has to bound their number.
-            let _memory = match login.network.filter(|it| gate.has_backlog(*it)) {
-                Some(network) => Some(SetAside::take(self, network, WAITING_BYTES)?),
+            // In a flood, the connection gives its login slot up in any case, so something else has to bound their number.
+            let _memory = match login.network.filter(|it| gate.is_flooded(*it)) {
+                Some(network) => Some(SetAside::take(self, network, WAITING_LOGIN_BYTES)?),
                 None => None,
             };
             let stored = stored();
@@ -68,10 +70,11 @@ impl GatewayContext {
                 () = gate.await_early_check(login, stored.as_deref()) => Some(None),
             }
         };
-        waiting.await.ok_or_else(|| {
+        let result = waiting.await;
+        if result.is_none() {
             gate.prepare_retry(&self.supervisor, login, stored());
-            self.permits.password_handshakes.refusal()
-        })
+        }
+        result
     }
 
     /// The hash of a stored principal's password.

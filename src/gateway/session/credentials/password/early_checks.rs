@@ -7,13 +7,15 @@
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::session::credentials::guesses::Tag;
 
-/// One more clears them. Each has cost a check, so that gives a guesser one further guess in several minutes at best.
-const SPENT_MAX: usize = 16_384;
+/// How long the spent guessers are kept together. Each has cost a check, which bounds their number.
+const SPENT_TIME: Duration = Duration::from_secs(60);
 
 /// A network, and the place of a password among its waiting ones.
 type Place = (Option<IpAddr>, u64);
@@ -25,9 +27,10 @@ pub(in crate::session::credentials) struct EarlyChecks(Mutex<State>);
 struct State {
     waiting: BTreeMap<Place, Candidate>,
     offered: u64,
-    /// The guessers whose early check was not right. They get no other, because the limit on guesses cannot count these
+    /// The guessers whose early check was not right. They get no other for a while, because the limit on guesses cannot count these
     /// checks without revealing which names have had one.
     spent: HashSet<Tag>,
+    cleared_at: Option<Instant>,
 }
 
 /// A password that waits.
@@ -75,14 +78,15 @@ impl EarlyChecks {
     pub(in crate::session::credentials) fn take(
         &self,
         network: Option<IpAddr>,
+        now: Instant,
     ) -> Option<Candidate> {
         let mut state = self.lock();
+        if state.cleared_at.is_none_or(|at| now >= at + SPENT_TIME) {
+            (state.spent, state.cleared_at) = (HashSet::new(), Some(now));
+        }
         loop {
             let (&place, _) = state.waiting.range((network, 0)..=(network, u64::MAX)).next()?;
             let candidate = state.waiting.remove(&place)?;
-            if state.spent.len() >= SPENT_MAX {
-                state.spent.clear();
-            }
             if state.spent.insert(candidate.guesser) {
                 return Some(candidate);
             }
