@@ -338,8 +338,9 @@ impl Session {
                 let quotas = view().configuration().security().store().describe_quotas(&path()?);
                 (!quotas.is_empty()).then(|| format!("by the limit branch_quota, {quotas}"))
             }
-            Rejection::StateLimit if log == Log::Cluster => {
-                let limit = view().configuration().state_limit()?;
+            Rejection::StateLimit => {
+                let limit =
+                    self.context.delivery(log).shared_view().configuration().state_limit()?;
                 let (topics, all) = (limit.topics_bytes(), limit.bytes);
                 Some(format!("topics may fill {topics} of the {all} bytes of the state limit"))
             }
