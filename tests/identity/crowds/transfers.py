@@ -195,6 +195,7 @@ async def together(crowd: Crowd) -> None:
     crowd.cluster.put("firmware", b"none", crowd.node)
     starts = [asyncio.Event(), asyncio.Event()]
     uploaders, browsers = (replace(crowd, on_start=start.set) for start in starts)
+    displaced_before = crowd.cluster.metric("readers_displaced_total", crowd.node)
 
     async def fall_silent(value: bytes) -> None:
         await complete(start.wait() for start in starts)
@@ -206,6 +207,9 @@ async def together(crowd: Crowd) -> None:
             await asyncio.gather(upload(Mqtt, uploaders, persist), initial(Http, browsers), fall_silent(value))
         finally:
             crowd.clients = uploaders.clients + browsers.clients
+    # A displaced browser notices only if its values have begun, which depends on timing.
+    displaced = crowd.cluster.metric("readers_displaced_total", crowd.node) - displaced_before
+    assert not displaced, f"{displaced:.0f} readers of unchanged topics were displaced"
 
 
 async def quic_upload(count: int, bytes_per_s: float, crowd: Crowd) -> None:

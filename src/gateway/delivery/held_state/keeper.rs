@@ -6,8 +6,11 @@
 //! |---|---|
 //! | can continue on a newer state, then silent | one and a half times the state, and the budget's limit |
 //! | slow | the budget's limit |
-//! | silent or slow, and has only its few topics left | the budget's ceiling, if such topics take a quarter of the limit |
+//! | silent or slow, and has only its few topics left | the budget's ceiling |
 //! | keeps up | the budget's ceiling |
+//!
+//! A quarter of the limit is reserved for readers that have only their few topics left. Such a reader gives way only if they
+//! all exceed this reserve, and it holds more than an equal share of it. Otherwise its release would free next to nothing.
 //!
 //! One version never costs more than the state. So only the budget can take the state from a reader that is alone.
 
@@ -282,17 +285,22 @@ impl Keeper {
         }
 
         self.readers.sort_by_key(|reader| (reader.rank(now), reader.entry));
+        let reserve = budget.limit() / 4;
+        let share = reserve / self.readers.len().max(1) as u64;
         let mut visits = 0;
         for reader in &mut self.readers {
+            let present = *present.of(reader.log);
             let wholes = ledgers.cluster.bytes() + ledgers.node.bytes();
             let is_over = match reader.rank(now) {
                 Rank::Movable | Rank::Silent => wholes > slow_max || wholes + parts > limit,
                 Rank::Slow => wholes + parts > limit,
-                // Small subscriptions do not pay for the states of others.
-                Rank::SlowWithPart => wholes + parts > ceiling && parts > budget.limit() / 4,
-                Rank::Steady | Rank::SteadyWithPart => wholes + parts > ceiling,
+                Rank::Steady => wholes + parts > ceiling,
+                Rank::SlowWithPart | Rank::SteadyWithPart => {
+                    wholes + parts > ceiling
+                        && parts > reserve
+                        && reader.part_bytes(present) > share
+                }
             };
-            let present = *present.of(reader.log);
             if !is_over || reader.mark.replaced_until(present) < REPLACED_BYTES_MIN {
                 continue;
             }
@@ -459,6 +467,31 @@ mod tests {
         scenario.machine = with_topics(0).machine;
         scenario.rewrite(60, &[]);
         assert!(readers.iter().any(HeldState::is_released));
+    }
+
+    #[test]
+    fn readers_of_few_topics_do_not_pay_for_a_snapshot() {
+        let mut scenario = with_topics(16 * MIB);
+        let _snapshot = scenario.budget.charge(ReaderMemory::Snapshots, 16 * MIB);
+        let (steady, slow) = (scenario.hold(Need::Exact), scenario.hold(Need::Exact));
+        for reader in [&steady, &slow] {
+            reader.will_visit(|| vec![PathRange::branch(&path("b"))]);
+        }
+        (0..3).for_each(|_| scenario.rewrite(3, &[&steady]));
+        assert_eq!([steady.is_released(), slow.is_released()], [false, false]);
+    }
+
+    #[test]
+    fn a_reader_of_one_topic_does_not_pay_for_readers_of_more() {
+        let mut scenario = with_topics(20 * size_of::<Topic>() as u64);
+        let _snapshot = scenario.budget.charge(ReaderMemory::Snapshots, MIB);
+        let readers: Vec<_> = (0..4).map(|_| scenario.hold(Need::Exact)).collect();
+        for (reader, branch) in readers.iter().zip(["a", "b", "b", "b"]) {
+            reader.will_visit(move || vec![PathRange::branch(&path(branch))]);
+        }
+        (0..3).for_each(|_| scenario.rewrite(60, &[]));
+        let released: Vec<_> = readers.iter().map(HeldState::is_released).collect();
+        assert_eq!(released, [false, true, false, false]);
     }
 
     #[test]
