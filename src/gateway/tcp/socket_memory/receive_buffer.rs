@@ -239,6 +239,14 @@ mod tests {
             link.transfer(MIB / 4).await;
             greedy.push(link);
         }
+        // The kernel can grow a buffer after its last review, which the next input would repeat.
+        for socket in super::super::lock(&memory.by_cookie).values() {
+            socket.with_input(|it| {
+                if it.is_tuned {
+                    it.pay_for_growth(socket, &memory.input).unwrap();
+                }
+            });
+        }
         let wide = greedy.iter().map(Link::size).filter(|size| *size > NARROW_BYTES).sum::<u64>();
         assert!((2 << 20..=6 << 20).contains(&wide), "{wide} bytes");
         memory.reclaim_input(Clock::system().now() + IDLE_TIME);
