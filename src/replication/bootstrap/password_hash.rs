@@ -17,8 +17,8 @@ pub(crate) fn hash_at(password: &str, cost: Params) -> Option<String> {
     argon2.hash_password(password.as_bytes(), &salt).ok().map(|hash| hash.to_string())
 }
 
-/// 128 random bits as text, usable as a password.
+/// A random password of 64 characters. The limit on guesses spares that length, so nobody can lock its principal out.
 pub(crate) fn random_text() -> Option<String> {
-    let bits = random::<16>().ok()?;
+    let bits = random::<48>().ok()?;
     Some(SaltString::encode_b64(&bits).ok()?.as_str().to_owned())
 }

@@ -42,7 +42,7 @@ pub(super) fn locked(dir: &Path) -> anyhow::Result<fs::File> {
 
 pub(super) fn write_files(dir: &Path, nodes: &[NodePlace]) -> anyhow::Result<()> {
     let authority = kept_or_made(dir, "ca", || certificate::make_ca("Quorate development CA"))?;
-    let mut secret = [0_u8; 18];
+    let mut secret = [0_u8; 48];
     quorate_runtime::entropy::fill(&mut secret)?;
     let password = base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, secret);
     write_secret(&dir.join("admin.password"), &password)?;

@@ -12,14 +12,15 @@ const PROFILE: &str = "client.toml";
 pub(in crate::commands::import) fn files(
     to: &mut Translation,
 ) -> anyhow::Result<[(&'static str, String, u32); 2]> {
-    let mut random = [0; 16];
+    // The limit on guesses spares a password of 64 characters, so nobody can lock `admin` out.
+    let mut random = [0; 32];
     entropy::fill(&mut random).map_err(|_| anyhow::anyhow!("cannot generate a password"))?;
     to.set(&Place::of("generated"), "security.admin_password_file", PASSWORD_FILE);
     let profile = format!(
         "addresses = [\"127.0.0.1:7400\"]  # the node's client.listen\nca = \"pki/ca.pem\"\n\
          principal = \"admin\"\npassword_file = \"{PASSWORD_FILE}\"\n"
     );
-    let password = format!("{:032x}\n", u128::from_le_bytes(random));
+    let password = random.map(|byte| format!("{byte:02x}")).concat() + "\n";
     Ok([(PASSWORD_FILE, password, 0o600), (PROFILE, profile, 0o644)])
 }
 
