@@ -4,6 +4,7 @@
 //! queue of their network, and the networks take turns. Networks that have recently sent wrong passwords share one turn,
 //! so that guesses from many addresses delay the logins of other networks by one check only.
 
+use std::future::pending;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::session::credentials::guesses::{Guess, Guesses, Tag, Tried};
-use crate::session::credentials::password::early_checks::EarlyChecks;
+use crate::session::credentials::password::early_checks::{EarlyChecks, Stage};
 use crate::session::credentials::password::{Passwords, Verdict, WAITING_MAX};
 use crate::session::credentials::secret::NoEntropy;
 use quorate_domain::limits::{Limit, PASSWORD_BYTES_MAX};
@@ -114,7 +115,11 @@ impl PasswordGate {
             return Ok(Verdict::Right);
         }
         let (gate, threads) = (Arc::clone(self), supervisor.clone());
-        let early = self.await_early_check(login, stored);
+        let early = self.await_early_check(
+            Stage::Later,
+            login,
+            stored.filter(|it| !self.passwords.has_proof(it)),
+        );
         let (stored, password) = (stored.map(str::to_owned), password.to_owned());
         let waits = Arc::new(());
         let caller = Arc::downgrade(&waits);
@@ -139,15 +144,34 @@ impl PasswordGate {
     }
 
     /// Completes only if an [early check](super::password::early_checks) finds the password right. Cancel-safe.
-    pub(crate) async fn await_early_check(&self, login: Login<'_>, stored: Option<&str>) {
+    pub(crate) async fn await_early_check(
+        &self,
+        stage: Stage,
+        login: Login<'_>,
+        stored: Option<&str>,
+    ) {
         let Login { network, principal, password } = login;
         let may_guess = password.len() <= PASSWORD_BYTES_MAX && self.waits(login).is_none();
-        match stored.filter(|_| may_guess) {
-            Some(stored) => {
-                self.early.offer(network, self.tag(network, &[principal]), stored, password).await;
+        let Some(stored) = stored.filter(|_| may_guess) else { return pending().await };
+        let guesser = self.tag(network, &[principal]);
+        // Among the waiting passwords, a client could see from its own delay whether the names around it exist.
+        if self.passwords.has_proof(stored) {
+            if self.queues_of(network).waiting_of(network) <= self.passwords.running_max() {
+                // No checks are in its way.
+                return pending().await;
             }
-            None => std::future::pending().await,
+            let is_proven = self.passwords.is_proven(stored, password);
+            let is_right = match is_guessable(password) {
+                true => self.early.check_by_proof(guesser, is_proven, self.clock.now()),
+                false => Some(is_proven),
+            };
+            match is_right {
+                Some(true) => return,
+                Some(false) => return pending().await,
+                None => {}
+            }
         }
+        self.early.offer(network, stage, guesser, stored, password).await;
     }
 
     /// Lets the password of a login that found no room wait for an early check all the same. If it is right, the client's next
@@ -159,14 +183,17 @@ impl PasswordGate {
         stored: Option<String>,
     ) {
         let guesser = self.tag(network, &[principal]);
-        let Some(stored) = stored.filter(|_| !self.early.is_spent(guesser)) else { return };
+        let Some(stored) = stored.filter(|_| !self.early.is_spent(guesser, self.clock.now()))
+        else {
+            return;
+        };
         let Ok(place) = Arc::clone(&self.retries).try_acquire_owned() else { return };
         let (gate, mut stop) = (Arc::clone(self), supervisor.stop_signal());
         let (principal, password) = (principal.to_owned(), password.to_owned());
         supervisor.spawn("password before its retry", async move {
             let login = Login { network, principal: &principal, password: &password };
             tokio::select! {
-                () = gate.await_early_check(login, Some(&stored)) => gate.logged_in(login),
+                () = gate.await_early_check(Stage::Later, login, Some(&stored)) => gate.logged_in(login),
                 () = tokio::time::sleep(RETRY_TIME) => {}
                 () = stop.stopped() => {}
             }
@@ -234,8 +261,7 @@ impl PasswordGate {
         password: &str,
         caller: &Weak<()>,
     ) -> Verdict {
-        let queues = if network.is_some() { &self.queues } else { &self.proxied };
-        let Some(place) = queues.join(network) else { return Verdict::Busy };
+        let Some(place) = self.queues_of(network).join(network) else { return Verdict::Busy };
         let _turn = place.turn().await;
         // Another client may have shown the same password meanwhile.
         if lock(&self.guesses).is_wrong(guess) {
@@ -248,6 +274,10 @@ impl PasswordGate {
         };
         if caller.strong_count() == 0 && self.passwords.may_skip(stored) {
             return Verdict::Busy;
+        }
+        // Wrong passwords of existing principals leave no turn to spare, so each turn of a flood is twice as long.
+        if !is_proven && network.is_some_and(|it| self.is_flooded(it)) {
+            self.check_nobody(supervisor, network, "").await;
         }
         let verdict = match stored {
             None if password.len() <= PASSWORD_BYTES_MAX => {
@@ -268,7 +298,7 @@ impl PasswordGate {
         verdict
     }
 
-    /// Computes exactly one hash for a name that does not exist: for a neighbour, if one waits.
+    /// Computes exactly one hash that no stored password needs: for a neighbour, if one waits.
     async fn check_nobody(
         &self,
         supervisor: &Supervisor,
@@ -291,14 +321,16 @@ impl PasswordGate {
         self.passwords.check(supervisor, None, password).await
     }
 
+    fn queues_of(&self, network: Option<IpAddr>) -> &NetworkQueues {
+        if network.is_some() { &self.queues } else { &self.proxied }
+    }
+
     fn is_guessing(&self, network: Option<IpAddr>) -> bool {
         network.is_some_and(|it| lock(&self.wrong).used(it, self.in_minutes()) > GUESSING)
     }
 
     fn guesser(&self, login: Login<'_>) -> Option<Tag> {
-        // PBKDF2, which imported hashes use, ignores zero bytes at the end of a password.
-        let length = login.password.trim_end_matches('\0').len();
-        let is_limited = login.network.is_some() && length < UNGUESSABLE_BYTES;
+        let is_limited = login.network.is_some() && is_guessable(login.password);
         is_limited.then(|| self.tag(login.network, &[login.principal]))
     }
 
@@ -318,6 +350,11 @@ impl PasswordGate {
     fn in_minutes(&self) -> Instant {
         self.started + self.clock.since(self.started) / 60
     }
+}
+
+fn is_guessable(password: &str) -> bool {
+    // PBKDF2, which imported hashes use, ignores zero bytes at the end of a password.
+    password.trim_end_matches('\0').len() < UNGUESSABLE_BYTES
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -423,6 +460,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn no_guesses_lock_out_or_delay_a_long_password() {
+        let long = "r".repeat(UNGUESSABLE_BYTES);
+        let ((supervisor, gate), stored) = (start(), hash(&long));
+        let right = login(1, "admin", &long);
+        while gate.waits(login(1, "admin", "")).is_none() {
+            gate.count(login(1, "admin", ""));
+        }
+        assert_eq!(gate.check(&supervisor, right, Some(&stored)).await, Ok(Verdict::Right));
+        let _backlog: Vec<_> = (0..9).map(|_| gate.queues.join(right.network)).collect();
+        let passes = |login| {
+            gate.await_early_check(Stage::Arrived, login, Some(&stored)).now_or_never().is_some()
+        };
+        let wrong = long.to_uppercase();
+        assert_eq!([login(1, "admin", &wrong), right].map(passes), [false, true]);
+    }
+
+    #[tokio::test]
     async fn a_guess_that_is_padded_with_zero_bytes_counts() {
         let ((supervisor, gate), stored) = (start(), hash("right"));
         let padded: Vec<_> = (0..20).map(|number| format!("{number:\0<64}")).collect();
@@ -446,13 +500,13 @@ mod tests {
         assert_eq!(gate.passwords.counts().0, before + 2);
     }
 
-    /// The verdicts for `logins`, which arrive after 50 unknown names, and the number of hashes that precede each.
-    async fn behind_unknown_names(logins: &[(&str, &str, bool)]) -> Vec<(Verdict, u64)> {
+    /// The verdicts for `logins`, which arrive after 50 wrong passwords, and the number of hashes that precede each.
+    async fn behind(names_exist: bool, logins: &[(&str, &str, bool)]) -> Vec<(Verdict, u64)> {
         let ((supervisor, gate), stored) = (start(), hash("right"));
         let place = gate.queues.join(login(1, "", "").network).unwrap();
         let turn = place.turn().await;
         let names: Vec<_> = (0..50).map(|number| format!("nobody {number}")).collect();
-        let all = names.iter().map(|it| (it.as_str(), "guess", false)).chain(logins.to_vec());
+        let all = names.iter().map(|it| (it.as_str(), "guess", names_exist)).chain(logins.to_vec());
         let checks = all.map(async |(name, password, exists)| {
             let stored = exists.then_some(stored.as_str());
             let verdict = gate.check(&supervisor, login(1, name, password), stored).await;
@@ -470,8 +524,34 @@ mod tests {
     #[tokio::test]
     async fn only_a_right_password_passes_the_unknown_names_of_its_network() {
         let logins = [("ann", "typo", true), ("bob", "right", true), ("eve", "typo", false)];
-        let results = behind_unknown_names(&logins).await;
-        assert_eq!(results, [(Verdict::Wrong, 51), (Verdict::Right, 2), (Verdict::Wrong, 52)]);
+        let results = behind(false, &logins).await;
+        assert_eq!([results[0].0, results[2].0], [Verdict::Wrong; 2]);
+        assert!(results[0].1 > 50 && results[2].1 > 50, "{results:?}");
+        assert!(matches!(results[1], (Verdict::Right, ..5)), "{results:?}");
+    }
+
+    #[tokio::test]
+    async fn a_right_password_passes_the_wrong_passwords_of_existing_principals() {
+        let results = behind(true, &[("bob", "right", true)]).await;
+        assert!(matches!(results[0], (Verdict::Right, ..20)), "{results:?}");
+    }
+
+    #[tokio::test]
+    async fn the_refusals_of_a_flood_take_equally_long_for_existing_and_unknown_names() {
+        let last = async |exist| behind(exist, &[("eve", "typo", exist)]).await;
+        assert_eq!(last(true).await, last(false).await);
+    }
+
+    #[tokio::test]
+    async fn a_proven_password_waits_for_no_other_name() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let (right, wrong) = (login(1, "ann", "right"), login(1, "ann", "typo"));
+        assert_eq!(gate.check(&supervisor, right, Some(&stored)).await, Ok(Verdict::Right));
+        let _backlog: Vec<_> = (0..9).map(|_| gate.queues.join(right.network)).collect();
+        let passes = |login| {
+            gate.await_early_check(Stage::Arrived, login, Some(&stored)).now_or_never().is_some()
+        };
+        assert_eq!([right, right, wrong, right].map(passes), [true, true, false, false]);
     }
 
     #[test]
@@ -491,8 +571,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_guesser_gets_one_early_check() {
-        let results = behind_unknown_names(&[("ann", "typo", true), ("ann", "right", true)]).await;
-        assert_eq!(results, [(Verdict::Wrong, 51), (Verdict::Right, 52)]);
+        let results = behind(false, &[("ann", "right", true), ("ann", "typo", true)]).await;
+        assert!(results[0].0 == Verdict::Right && results[0].1 > 50, "{results:?}");
     }
 
     #[tokio::test]

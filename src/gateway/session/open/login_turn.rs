@@ -1,18 +1,24 @@
 //! Chooses the queue in which a login waits for its permit, so that slow password checks delay as few clients as possible.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
+use tokio::time::timeout;
 
 use crate::context::GatewayContext;
 use crate::context::set_aside::SetAside;
 use crate::session::credentials::authenticate::is_trusted_token;
+use crate::session::credentials::password::early_checks::Stage;
 use crate::session::credentials::password_gate::Login;
 use crate::session::network_permits::NetworkPermits;
 use crate::session::open::ClientAddress;
 use crate::session::refusal::OpenRefused;
 use crate::tcp::WAITING_LOGIN_BYTES;
 use quorate_protocol::handshake::Credentials;
+
+/// How long a login for which a flood has left no memory may wait for an early check.
+const EARLY_CHECK_TIME: Duration = Duration::from_millis(250);
 
 impl GatewayContext {
     /// Takes a permit for a login from the permits of its kind, with `take`. `credentials` is `None` if the node will check none.
@@ -59,15 +65,17 @@ impl GatewayContext {
                 return taken.map(Some);
             }
             // In a flood, the connection gives its login slot up in any case, so something else has to bound their number.
-            let _memory = match login.network.filter(|it| gate.is_flooded(*it)) {
-                Some(network) => Some(SetAside::take(self, network, WAITING_LOGIN_BYTES)?),
-                None => None,
-            };
+            let flooded = login.network.filter(|it| gate.is_flooded(*it));
+            let memory = flooded.map(|it| SetAside::take(self, it, WAITING_LOGIN_BYTES));
             let stored = stored();
+            let early = gate.await_early_check(Stage::Arrived, login, stored.as_deref());
+            if let Some(None) = memory {
+                return timeout(EARLY_CHECK_TIME, early).await.ok().map(|()| None);
+            }
             tokio::select! {
                 biased;
                 taken = turn => taken.map(Some),
-                () = gate.await_early_check(login, stored.as_deref()) => Some(None),
+                () = early => Some(None),
             }
         };
         let result = waiting.await;

@@ -3,6 +3,9 @@
 //! Such a turn must compute a hash, or its duration would reveal that the name is unknown. Any hash will do, so it checks a
 //! neighbour's password. Only a right password leaves its queue early. A wrong one is checked again in its own turn, so the
 //! time of a refusal still says nothing about the name.
+//!
+//! The newest password comes first, because the turns reach the oldest ones anyway. A client that arrives behind a flood thus does
+//! not wait for it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
@@ -14,11 +17,22 @@ use tokio::time::Instant;
 
 use crate::session::credentials::guesses::Tag;
 
-/// How long the spent guessers are kept together. Each has cost a check, which bounds their number.
+/// How long the spent guessers are kept together.
 const SPENT_TIME: Duration = Duration::from_secs(60);
+/// A proof answers without a check, so only this number bounds such guesses. One core checks about as many in [`SPENT_TIME`].
+const PROVEN_SPENT_MAX: usize = 4_096;
 
-/// A network, and the place of a password among its waiting ones.
-type Place = (Option<IpAddr>, u64);
+/// A network, and the place of a password among its waiting ones. The highest place is checked first.
+type Place = (Option<IpAddr>, Stage, u64);
+
+/// How far a login has come. It offers its password again at each stage, and must not pass for a new arrival then.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    /// It has its permit and will soon have its own turn, or it was refused.
+    Later,
+    /// It waits for a permit.
+    Arrived,
+}
 
 #[derive(Debug, Default)]
 pub(in crate::session::credentials) struct EarlyChecks(Mutex<State>);
@@ -56,6 +70,7 @@ impl EarlyChecks {
     pub(in crate::session::credentials) async fn offer(
         &self,
         network: Option<IpAddr>,
+        stage: Stage,
         guesser: Tag,
         stored: &str,
         password: &str,
@@ -65,7 +80,7 @@ impl EarlyChecks {
         let _offer = {
             let mut state = self.lock();
             state.offered += 1;
-            let place = (network, state.offered);
+            let place = (network, stage, state.offered);
             state.waiting.insert(place, Candidate { stored, password, guesser, right });
             Offer(self, place)
         };
@@ -74,18 +89,18 @@ impl EarlyChecks {
         }
     }
 
-    /// Takes the network's oldest password that may have an early check.
+    /// Takes the network's newest password that may have an early check.
     pub(in crate::session::credentials) fn take(
         &self,
         network: Option<IpAddr>,
         now: Instant,
     ) -> Option<Candidate> {
-        let mut state = self.lock();
-        if state.cleared_at.is_none_or(|at| now >= at + SPENT_TIME) {
-            (state.spent, state.cleared_at) = (HashSet::new(), Some(now));
-        }
+        let mut state = self.lock_at(now);
         loop {
-            let (&place, _) = state.waiting.range((network, 0)..=(network, u64::MAX)).next()?;
+            let (&place, _) = state
+                .waiting
+                .range((network, Stage::Later, 0)..=(network, Stage::Arrived, u64::MAX))
+                .next_back()?;
             let candidate = state.waiting.remove(&place)?;
             if state.spent.insert(candidate.guesser) {
                 return Some(candidate);
@@ -93,13 +108,38 @@ impl EarlyChecks {
         }
     }
 
-    pub(in crate::session::credentials) fn is_spent(&self, guesser: Tag) -> bool {
-        self.lock().spent.contains(&guesser)
+    /// Makes an early check that needs no turn. `None` if the guesser may have none now.
+    pub(in crate::session::credentials) fn check_by_proof(
+        &self,
+        guesser: Tag,
+        is_proven: bool,
+        now: Instant,
+    ) -> Option<bool> {
+        let spent = &mut self.lock_at(now).spent;
+        if spent.contains(&guesser) || spent.len() >= PROVEN_SPENT_MAX {
+            return None;
+        }
+        if !is_proven {
+            spent.insert(guesser);
+        }
+        Some(is_proven)
+    }
+
+    pub(in crate::session::credentials) fn is_spent(&self, guesser: Tag, now: Instant) -> bool {
+        self.lock_at(now).spent.contains(&guesser)
     }
 
     pub(in crate::session::credentials) fn was_right(&self, candidate: Candidate) {
         self.lock().spent.remove(&candidate.guesser);
         let _has_left = candidate.right.send(());
+    }
+
+    fn lock_at(&self, now: Instant) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        if state.cleared_at.is_none_or(|at| now >= at + SPENT_TIME) {
+            (state.spent, state.cleared_at) = (HashSet::new(), Some(now));
+        }
+        state
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

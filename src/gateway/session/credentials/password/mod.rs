@@ -9,7 +9,7 @@
 //!
 //! The passwords of clients that log in come through `password_gate.rs`, which limits guesses.
 
-pub(super) mod early_checks;
+pub(crate) mod early_checks;
 mod proofs;
 pub(crate) mod sharing;
 
@@ -154,7 +154,12 @@ impl Passwords {
     /// password at once, each wrong one has to cost a check, or guesses that are abandoned would be free. So does a password of a
     /// principal that does not exist, because the limit on guesses remembers each name.
     pub(crate) fn may_skip(&self, hash: Option<&str>) -> bool {
-        hash.is_some_and(|hash| !self.proofs.has_subject(hash))
+        hash.is_some_and(|hash| !self.has_proof(hash))
+    }
+
+    /// Whether [`Self::is_proven`] decides on any password for this hash.
+    pub(super) fn has_proof(&self, hash: &str) -> bool {
+        self.proofs.has_subject(hash)
     }
 
     async fn check_in_turn(
