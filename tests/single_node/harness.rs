@@ -38,6 +38,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Node {
     pub(crate) replication: Replication,
     pub(crate) gateway: Gateway,
+    pub(crate) endpoint: Endpoint,
     pub(crate) mqtt: Arc<MqttFront>,
     /// Without faults, until a test asks for them.
     pub(crate) disk: FaultyDisk,
@@ -224,13 +225,15 @@ impl Node {
         let endpoint = Endpoint::listen(loopback(), &tls, &key, EndpointLimits::default()).unwrap();
         let (nodes, known) = watch::channel(Vec::new());
         let (shared, clock) = (replication.clone(), Clock::system());
-        let gateway = Gateway::start_with(endpoint, shared, &supervisor, clock, known, limits);
+        let gateway =
+            Gateway::start_with(endpoint.clone(), shared, &supervisor, clock, known, limits);
         let gateway = gateway.unwrap();
         let mqtt = MqttFront::install(&gateway);
         let _supervisor = supervisor;
         Self {
             replication,
             gateway,
+            endpoint,
             mqtt,
             disk,
             authority,
@@ -307,8 +310,17 @@ impl Node {
         &self,
         endpoint: &Endpoint,
     ) -> Result<Connection, ConnectError> {
+        self.connect_to(endpoint, self.address()).await
+    }
+
+    /// The same through a relay at `address`.
+    pub(crate) async fn connect_to(
+        &self,
+        endpoint: &Endpoint,
+        address: SocketAddr,
+    ) -> Result<Connection, ConnectError> {
         let tls = ClientTls::for_client(&self.authority, None).unwrap();
-        soon(endpoint.connect(self.address(), ANY_NODE, &tls, PATIENCE)).await
+        soon(endpoint.connect(address, ANY_NODE, &tls, PATIENCE)).await
     }
 
     /// The administrator's first words.

@@ -13,5 +13,6 @@ mod pressure;
 mod publish;
 mod resume;
 mod sessions;
+mod stalled_quic;
 mod subscribe;
 mod unread;

@@ -46,7 +46,7 @@ use crate::session::calls::pending::PendingCalls;
 use crate::session::credentials::secret::NoEntropy;
 use crate::session::registry::Registry;
 use crate::stream_front::StreamFront;
-use crate::tcp::SocketMemory;
+use crate::tcp::{SocketMemory, StalledLogins};
 use quorate_domain::machine::Machine;
 use quorate_domain::session::record::Session;
 use quorate_protocol::handshake::{NODES_MAX, NodeAddress};
@@ -97,6 +97,7 @@ pub struct GatewayContext {
     /// The memory for large messages in transit.
     pub buffers: Arc<Buffers>,
     pub(crate) sockets: Arc<SocketMemory>,
+    pub(crate) stalled_logins: StalledLogins,
     /// Spawns every task of the gateway.
     pub supervisor: Supervisor,
     pub clock: Clock,
@@ -201,6 +202,7 @@ impl GatewayContext {
             worker_turns: (0..workers).map(|_| WorkerTurns::new(&supervisor, clock)).collect(),
             buffers,
             sockets,
+            stalled_logins: StalledLogins::default(),
             limits,
             shutdown: Shutdown::new(supervisor.clone(), clock),
             supervisor,

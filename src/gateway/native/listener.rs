@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::context::GatewayContext;
 use crate::native::connection;
 use crate::native::handshake;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_runtime::memory::InputGate;
 use quorate_runtime::supervisor::{Placement, StopSignal};
@@ -41,17 +42,45 @@ pub(crate) async fn run(
 /// the handshake, and so on the same worker.
 async fn serve(context: Arc<GatewayContext>, accepting: Accepting, _placement: Placement) {
     let mut stop = context.supervisor.stop_signal();
+    let gateway = Arc::clone(&context);
+    let completing = accepting.complete_unless(|permit| {
+        Box::pin(async move {
+            tokio::select! {
+                never = gateway.make_way_for_client(permit) => match never {},
+                () = permit.socket().reset() => {}
+            }
+        })
+    });
     let completed = tokio::select! {
-        completed = accepting.complete() => completed,
+        completed = completing => completed,
         () = stop.stopped() => return,
     };
     // A handshake that fails is counted by the transport.
     let Ok(connection) = completed else { return };
     if let Some(permit) = connection.mqtt_permit() {
-        return Box::pin(serve_stream(&context, &connection, permit)).await;
+        let serving = Box::pin(serve_stream(&context, &connection, permit));
+        return unless_displaced(&connection, serving).await;
     }
     let nodes = context.node_addresses();
     serve_connection(context, connection, nodes).await;
+}
+
+/// Runs `serving`, and closes a QUIC connection meanwhile if its stalled login has to give way.
+async fn unless_displaced<T>(
+    connection: &Connection,
+    mut serving: impl Future<Output = T> + Unpin,
+) -> T {
+    if let Some(permit) = connection.permit().filter(|it| !it.is_tcp()) {
+        tokio::select! {
+            biased;
+            served = &mut serving => return served,
+            () = permit.socket().reset() => {}
+        }
+        let code = CloseCode(ErrorCode::Overloaded.number().into());
+        connection
+            .close(code, "the login has stalled, and other clients need its memory; retry later");
+    }
+    serving.await
 }
 
 /// One client that has chosen the stream front's protocol. Its first stream carries all packets.
@@ -86,7 +115,9 @@ pub async fn serve_connection(
     let remote = connection.remote();
     let number = context.connections.fetch_add(1, Ordering::Relaxed);
     // Each in a separate box: a long session does not keep the memory of its handshake.
-    let opened = Box::pin(handshake::open(&context, &connection, nodes)).await;
+    let opened =
+        unless_displaced(&connection, Box::pin(handshake::open(&context, &connection, nodes)))
+            .await;
     if opened.is_ok() {
         connection.authenticated();
     }
@@ -116,7 +147,7 @@ pub async fn serve_connection(
 /// Waits until a client that has its answer closes, or has had the time to.
 async fn client_closes(context: &GatewayContext, connection: &Connection) {
     tokio::select! {
-        _ = connection.closed() => {}
+        _ = unless_displaced(connection, Box::pin(connection.closed())) => {}
         () = context.shutdown.close_timeout() => {}
     }
 }

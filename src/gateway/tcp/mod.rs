@@ -7,6 +7,7 @@ mod refused_handshakes;
 mod senders;
 mod slow_login;
 mod socket_memory;
+mod stalled_logins;
 mod tls;
 pub mod waiting_login;
 
@@ -37,6 +38,8 @@ pub(crate) use self::refused_handshakes::RefusedHandshakes;
 pub(crate) use self::slow_login::WAITING_LOGIN_BYTES;
 pub use self::socket_memory::MeteredStream;
 pub(crate) use self::socket_memory::SocketMemory;
+use self::stalled_logins::Room;
+pub(crate) use self::stalled_logins::StalledLogins;
 pub use self::tls::PortTls;
 use crate::context::GatewayContext;
 use quorate_domain::limits::Limit;
@@ -210,7 +213,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             && let Some(permit) = endpoint.permit(remote)
         {
             start(stream, remote, permit);
-        } else if let Some(connection) = endpoint.enqueue(remote) {
+        } else if let Some(connection) = endpoint.enqueue(remote, || context.displace(Room::File)) {
             queued.push(wait_in_queue(&context, stream, remote, connection));
         } else {
             metrics::connection_refused(EDGE);
@@ -281,7 +284,12 @@ async fn wait_in_queue(
 ) -> Option<(MeteredStream, SocketAddr, ConnectionPermit)> {
     let (since, mut first) = (context.clock.now(), [0]);
     let has_sent = tokio::time::timeout(context.limits.handshake_timeout, stream.peek(&mut first));
+    let account = connection.permit().socket();
+    stream.attach_to(account);
+    let stall = (connection.permit().network())
+        .map(|network| context.stalled_logins.add(Room::File, network, account, since));
     has_sent.await.ok()?.ok()?;
+    drop(stall);
     let permit = tokio::time::timeout(QUEUE_TIMEOUT, connection.admitted()).await.ok()?;
     let has_left = stream.is_read_closed() && context.clock.since(since) >= ABANDONED_AFTER;
     (!has_left).then_some((stream, remote, permit))

@@ -22,7 +22,7 @@ pub use self::input_gate::InputGate;
 pub use self::receive_window::{FlowControl, NARROW_WINDOW_BYTES, WIDE_WINDOW_BYTES};
 pub use self::send_window::SendWindow;
 pub use self::shared_pool::{Holder, Share, SharedPool};
-pub use self::socket_account::SocketAccount;
+pub use self::socket_account::{Reset, SocketAccount};
 use crate::config::settings::LimitSettings;
 use crate::platform::control_group::Limit;
 

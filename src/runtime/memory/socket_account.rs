@@ -1,7 +1,8 @@
 //! Names the client that is charged for the buffers of a TCP connection.
 
+use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use tokio::sync::SetOnce;
 
@@ -11,8 +12,14 @@ use super::BufferAccount;
 #[derive(Debug, Clone, Default)]
 pub struct SocketAccount(Arc<Shared>);
 
+/// Resets a socket without the help of its task.
+pub trait Reset: Debug + Send + Sync {
+    fn reset(&self);
+}
+
 #[derive(Debug, Default)]
 struct Shared {
+    socket: OnceLock<Weak<dyn Reset>>,
     account: Mutex<Option<BufferAccount>>,
     kept_bytes: AtomicU64,
     backlog_bytes: AtomicU64,
@@ -46,6 +53,19 @@ impl SocketAccount {
     #[must_use]
     pub fn is_refused(&self) -> bool {
         self.0.is_refused.load(Ordering::Relaxed)
+    }
+
+    /// Records the socket that [`Self::reset_now`] acts on.
+    pub fn attach(&self, socket: Weak<dyn Reset>) {
+        let _is_attached_already = self.0.socket.set(socket);
+    }
+
+    /// Ends the connection without a farewell. A QUIC connection has no socket of its own, so its task must await [`Self::reset`].
+    pub fn reset_now(&self) {
+        if let Some(socket) = self.0.socket.get().and_then(Weak::upgrade) {
+            socket.reset();
+        }
+        self.mark_reset();
     }
 
     /// Records that the node has reset the socket.

@@ -31,6 +31,9 @@ const CROWDED_PER_ADDRESS_MAX: usize = 8;
 /// TCP connections that count as one QUIC connection.
 const QUIC_WEIGHT: usize = 4;
 
+/// Each carrier may always have one part in so many of an address's limit, so that a flood on one keeps nobody off the other.
+const CARRIER_DIVISOR: usize = 8;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// What carries a connection. The limits are given in QUIC connections.
@@ -65,8 +68,8 @@ pub(super) enum AddressState {
 #[derive(Debug)]
 pub(super) struct AddressLimits {
     per_address_max: usize,
-    /// The weight of the unauthenticated connections by address; none is zero.
-    open: HashMap<IpAddr, usize>,
+    /// The weight of the unauthenticated connections by address and carrier; no address has none.
+    open: HashMap<IpAddr, [usize; 2]>,
     /// Their sum.
     open_total: usize,
     faults: AddressRateLimiters,
@@ -86,15 +89,22 @@ impl AddressLimits {
         }
     }
 
-    /// The current state of an address.
-    pub(super) fn address_state(&self, network: IpAddr, now: Instant) -> AddressState {
+    /// The current state of an address for a new connection.
+    pub(super) fn address_state(
+        &self,
+        network: IpAddr,
+        carrier: Carrier,
+        now: Instant,
+    ) -> AddressState {
         let faults = self.faults.used(network, now);
-        let open = self.open.get(&network).copied().unwrap_or(0) / QUIC_WEIGHT;
+        let weights = self.open.get(&network).copied().unwrap_or_default();
+        let [open, own] =
+            [weights.iter().sum(), weights[carrier as usize]].map(|it| it / QUIC_WEIGHT);
         // Where there were faults, unauthenticated connections count as faults too: otherwise any number
         // of simultaneous ones would pass for each point of decay.
         if faults > 0.0 && faults + open as f64 > f64::from(PENALTY.count) - 1.0 {
             AddressState::Blocked
-        } else if open >= self.open_max() {
+        } else if open >= self.open_max() && own >= self.open_max() / CARRIER_DIVISOR {
             AddressState::AtLimit
         } else {
             AddressState::Allowed
@@ -103,8 +113,8 @@ impl AddressLimits {
 
     /// Whether an address has half of the unauthenticated connections that it may have, or as many as there are free files.
     pub(super) fn is_half_full(&self, network: IpAddr, free_files: usize) -> bool {
-        (self.open.get(&network))
-            .is_some_and(|open| 2 * open / QUIC_WEIGHT >= self.open_max() || *open >= free_files)
+        (self.open.get(&network).map(|weights| weights.iter().sum::<usize>()))
+            .is_some_and(|open| 2 * open / QUIC_WEIGHT >= self.open_max() || open >= free_files)
     }
 
     /// The unauthenticated connections of all addresses, in QUIC connections.
@@ -129,16 +139,17 @@ impl AddressLimits {
 
     /// A connection of this address was opened.
     pub(super) fn opened(&mut self, network: IpAddr, carrier: Carrier) {
-        *self.open.entry(network).or_default() += carrier.weight();
+        self.open.entry(network).or_default()[carrier as usize] += carrier.weight();
         self.open_total += carrier.weight();
     }
 
     /// A connection of this address was authenticated, or closed.
     pub(super) fn mark_authenticated(&mut self, network: IpAddr, carrier: Carrier) {
-        if let Some(open) = self.open.get_mut(&network) {
+        if let Some(weights) = self.open.get_mut(&network) {
+            let open = &mut weights[carrier as usize];
             *open = open.saturating_sub(carrier.weight());
             self.open_total = self.open_total.saturating_sub(carrier.weight());
-            if *open == 0 {
+            if *weights == [0; 2] {
                 self.open.remove(&network);
             }
         }
@@ -182,14 +193,32 @@ mod tests {
         let (here, there) = (network("10.0.0.1"), network("10.0.0.2"));
         let mut address_limits = AddressLimits::new(2);
         address_limits.opened(here, Carrier::Quic);
-        assert_eq!(address_limits.address_state(here, now), AddressState::Allowed);
+        assert_eq!(address_limits.address_state(here, Carrier::Quic, now), AddressState::Allowed);
         address_limits.opened(here, Carrier::Quic);
-        assert_eq!(address_limits.address_state(here, now), AddressState::AtLimit);
-        assert_eq!(address_limits.address_state(there, now), AddressState::Allowed);
+        assert_eq!(address_limits.address_state(here, Carrier::Quic, now), AddressState::AtLimit);
+        assert_eq!(address_limits.address_state(there, Carrier::Quic, now), AddressState::Allowed);
         address_limits.mark_authenticated(here, Carrier::Quic);
-        assert_eq!(address_limits.address_state(here, now), AddressState::Allowed);
+        assert_eq!(address_limits.address_state(here, Carrier::Quic, now), AddressState::Allowed);
         address_limits.mark_authenticated(here, Carrier::Quic);
         assert!(address_limits.open.is_empty());
+    }
+
+    #[test]
+    fn a_flood_on_one_carrier_leaves_slots_to_the_other() {
+        let (now, here) = (Clock::system().now(), network("10.0.0.1"));
+        let fill = |carriers: [Carrier; 2]| {
+            let mut limits = AddressLimits::new(128);
+            carriers.map(|carrier| {
+                let mut count = 0;
+                while limits.address_state(here, carrier, now) == AddressState::Allowed {
+                    limits.opened(here, carrier);
+                    count += 1;
+                }
+                count
+            })
+        };
+        assert_eq!(fill([Carrier::Tcp, Carrier::Quic]), [512, 16]);
+        assert_eq!(fill([Carrier::Quic, Carrier::Tcp]), [128, 64]);
     }
 
     #[test]
@@ -198,8 +227,8 @@ mod tests {
         let address = |number: u32| IpAddr::V4(number.into());
         let mut address_limits = AddressLimits::new(128);
         let mut come = |number| {
-            let is_let_in =
-                address_limits.address_state(address(number), now) == AddressState::Allowed;
+            let is_let_in = address_limits.address_state(address(number), Carrier::Quic, now)
+                == AddressState::Allowed;
             if is_let_in {
                 address_limits.opened(address(number), Carrier::Quic);
             }
@@ -223,21 +252,39 @@ mod tests {
         let (here, there) = (network("10.0.0.1"), network("10.0.0.2"));
         let mut address_limits = AddressLimits::new(2);
         for _ in 0..PENALTY.count {
-            assert_eq!(address_limits.address_state(here, now), AddressState::Allowed);
+            assert_eq!(
+                address_limits.address_state(here, Carrier::Quic, now),
+                AddressState::Allowed
+            );
             address_limits.penalize(here, now);
         }
-        assert_eq!(address_limits.address_state(here, now), AddressState::Blocked);
-        assert_eq!(address_limits.address_state(there, now), AddressState::Allowed);
+        assert_eq!(address_limits.address_state(here, Carrier::Quic, now), AddressState::Blocked);
+        assert_eq!(address_limits.address_state(there, Carrier::Quic, now), AddressState::Allowed);
         let later = |ms| now + Duration::from_millis(ms);
-        assert_eq!(address_limits.address_state(here, later(10)), AddressState::Blocked);
+        assert_eq!(
+            address_limits.address_state(here, Carrier::Quic, later(10)),
+            AddressState::Blocked
+        );
         // The score has decayed by one, and one more may try.
-        assert_eq!(address_limits.address_state(here, later(130)), AddressState::Allowed);
+        assert_eq!(
+            address_limits.address_state(here, Carrier::Quic, later(130)),
+            AddressState::Allowed
+        );
         address_limits.opened(here, Carrier::Quic);
-        assert_eq!(address_limits.address_state(here, later(130)), AddressState::Blocked);
+        assert_eq!(
+            address_limits.address_state(here, Carrier::Quic, later(130)),
+            AddressState::Blocked
+        );
         address_limits.mark_authenticated(here, Carrier::Quic);
-        assert_eq!(address_limits.address_state(here, later(130)), AddressState::Allowed);
+        assert_eq!(
+            address_limits.address_state(here, Carrier::Quic, later(130)),
+            AddressState::Allowed
+        );
         address_limits.penalize(here, later(130));
-        assert_eq!(address_limits.address_state(here, later(130)), AddressState::Blocked);
+        assert_eq!(
+            address_limits.address_state(here, Carrier::Quic, later(130)),
+            AddressState::Blocked
+        );
         // The score is limited, so its decay takes no longer after more faults.
         for _ in 0..10_000 {
             address_limits.penalize(here, now);

@@ -112,7 +112,7 @@ impl ConnectionLimits {
     pub(super) fn address_state(&self, address: SocketAddr) -> AddressState {
         let network = self.network(address);
         network.map_or(AddressState::Allowed, |network| {
-            self.address_limits().address_state(network, self.clock.now())
+            self.address_limits().address_state(network, Carrier::Quic, self.clock.now())
         })
     }
 
@@ -162,9 +162,13 @@ impl ConnectionLimits {
     }
 
     /// A place for a TCP connection in the queue of its address.
-    pub(super) fn enqueue(self: &Arc<Self>, address: SocketAddr) -> Option<QueuedConnection> {
+    pub(super) fn enqueue(
+        self: &Arc<Self>,
+        address: SocketAddr,
+        make_room: impl FnOnce() -> bool,
+    ) -> Option<QueuedConnection> {
         let network = self.network(address);
-        if !self.may_queue(network) {
+        if !self.may_queue(network) && !make_room() {
             return None;
         }
         let permit = self.reserve(network, Carrier::Tcp)?;
@@ -172,7 +176,7 @@ impl ConnectionLimits {
     }
 
     /// Addresses share half of the node's room for further connections. The users of one address cannot be distinguished yet, so
-    /// a lower limit for the address would refuse the neighbours of a fleet.
+    /// a lower limit for the address would refuse the neighbours of a fleet. Logins that have given up their slots count too.
     fn may_queue(&self, network: Option<IpAddr>) -> bool {
         let open = self.connections.load(Ordering::Relaxed);
         let free = self.limits.connections_max.saturating_sub(open).min(self.files.free());
@@ -216,6 +220,12 @@ pub struct QueuedConnection {
 }
 
 impl QueuedConnection {
+    /// The permit, which has no login slot yet.
+    #[must_use]
+    pub fn permit(&self) -> &ConnectionPermit {
+        &self.permit
+    }
+
     /// Waits for the connection's turn.
     pub async fn admitted(self) -> ConnectionPermit {
         self.place.take(|| self.permit.try_count().then_some(())).await;
@@ -236,9 +246,11 @@ pub struct ConnectionPermit {
     _file: Option<OpenFile>,
     is_unauthenticated: AtomicBool,
     /// What counts the unauthenticated connection instead of its address.
-    cover: Mutex<Option<Box<dyn Any + Send>>>,
+    cover: Mutex<Option<Cover>>,
     socket: SocketAccount,
 }
+
+type Cover = (QueuePlace, Box<dyn Any + Send>);
 
 impl ConnectionPermit {
     /// The layer above has authenticated the connection.
@@ -268,14 +280,38 @@ impl ConnectionPermit {
         self.cover().is_some() || self.crowded_network().is_some()
     }
 
-    /// Exchanges a scarce login slot for what `take_cover` gives, which is kept until the connection is authenticated or ends.
+    /// Exchanges a scarce login slot for what `take_cover` gives, which is kept until the connection is authenticated, takes its
+    /// slot back or ends. Meanwhile it counts in the queue of its address, which bounds the number of such connections.
     pub fn give_up_login_slot<T: Any + Send>(&self, take_cover: impl FnOnce(IpAddr) -> Option<T>) {
-        let mut cover = self.cover();
-        let network = self.crowded_network().filter(|_| self.has_node_room());
-        if let Some(taken) = network.and_then(take_cover) {
-            *cover = Some(Box::new(taken));
+        let (mut cover, limits) = (self.cover(), &self.connection_limits);
+        // A QUIC connection has not come through that queue.
+        let has_room = |network: &IpAddr| self.is_tcp() || limits.may_queue(Some(*network));
+        if let Some(network) = self.crowded_network().filter(has_room)
+            && let Some(taken) = take_cover(network)
+            && let Some(place) = limits.queues.join(Some(network))
+        {
+            *cover = Some((place, Box::new(taken)));
             self.count_as(false);
         }
+    }
+
+    /// Lets a login that has given up its slot count for its address again, even above the limit. New connections then wait until
+    /// the node has caught up.
+    pub fn take_login_slot_back(&self) {
+        let mut cover = self.cover();
+        if cover.take().is_some() {
+            self.count_as(true);
+        }
+    }
+
+    /// Whether the connection has a login slot, and its address has no further one.
+    #[must_use]
+    pub fn has_last_login_slot(&self) -> bool {
+        let limits = &self.connection_limits;
+        self.counted_network().filter(|_| self.has_login_slot()).is_some_and(|network| {
+            limits.address_limits().address_state(network, self.carrier, limits.clock.now())
+                == AddressState::AtLimit
+        })
     }
 
     /// The network of the connection's login slot, if half of that network's slots are taken.
@@ -285,7 +321,7 @@ impl ConnectionPermit {
         limits.address_limits().is_half_full(network, limits.files.free()).then_some(network)
     }
 
-    fn cover(&self) -> MutexGuard<'_, Option<Box<dyn Any + Send>>> {
+    fn cover(&self) -> MutexGuard<'_, Option<Cover>> {
         self.cover.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -319,7 +355,8 @@ impl ConnectionPermit {
     fn try_count_for(&self, network: IpAddr) -> bool {
         let now = self.connection_limits.clock.now();
         let mut address_limits = self.connection_limits.address_limits();
-        let is_allowed = address_limits.address_state(network, now) == AddressState::Allowed;
+        let is_allowed =
+            address_limits.address_state(network, self.carrier, now) == AddressState::Allowed;
         if is_allowed {
             address_limits.opened(network, self.carrier);
             self.is_unauthenticated.store(true, Ordering::Relaxed);
@@ -341,13 +378,6 @@ impl ConnectionPermit {
                 false => address_limits.mark_authenticated(network, self.carrier),
             }
         }
-    }
-
-    /// Whether more than half of the node's connections and files are free.
-    fn has_node_room(&self) -> bool {
-        let ConnectionLimits { limits, connections, files, .. } = &*self.connection_limits;
-        connections.load(Ordering::Relaxed) < limits.connections_max / 2
-            && files.free() > limits.files_max / 2
     }
 
     /// Who is charged for the kernel's buffers of a TCP connection.
@@ -470,18 +500,35 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn logins_without_slots_count_in_the_queue_until_they_continue() {
+        let limits = EndpointLimits { files_max: 4_000, ..EndpointLimits::default() };
+        let limits = Arc::new(ConnectionLimits::new(limits));
+        let (address, mut open) = ("10.0.0.1:1".parse().unwrap(), Vec::new());
+        while let Some(queued) = limits.enqueue(address, || false) {
+            let permit = queued.admitted().await;
+            permit.give_up_login_slot(|_| Some(()));
+            open.push(permit);
+        }
+        assert_eq!(open.len(), 255 + (4_000 - 255) / 2);
+        assert!(limits.enqueue(address, || true).is_some());
+        assert!(!open.iter().any(ConnectionPermit::has_last_login_slot));
+        open.iter().for_each(ConnectionPermit::take_login_slot_back);
+        assert!(open.iter().all(ConnectionPermit::has_last_login_slot));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn tcp_connections_over_the_limit_of_their_address_wait_and_are_not_overtaken() {
         let limits = Arc::new(ConnectionLimits::default());
         let (here, there) = ("10.0.0.1:1".parse().unwrap(), "10.0.0.2:1".parse().unwrap());
         let open: Vec<_> = std::iter::from_fn(|| limits.tcp_permit(here)).collect();
         assert_eq!(open.len(), 512);
-        let mut admitted = Box::pin(limits.enqueue(here).unwrap().admitted());
+        let mut admitted = Box::pin(limits.enqueue(here, || false).unwrap().admitted());
         assert!(tokio::time::timeout(Duration::from_secs(9), &mut admitted).await.is_err());
         assert!(limits.tcp_permit(there).is_some());
         open[0].authenticated();
         assert!(limits.tcp_permit(here).is_none());
         let last = admitted.await;
-        assert_eq!(limits.address_state(here), AddressState::AtLimit);
+        assert!(last.has_last_login_slot());
         drop((open, last));
         assert_eq!(limits.connections.load(Ordering::Relaxed), 0);
         assert!(limits.tcp_permit(here).is_some());
@@ -539,7 +586,7 @@ mod tests {
         let address = "10.0.0.1:1".parse().unwrap();
         let direct = || limits.tcp_permit(address).filter(|_| !limits.is_half_full(address));
         let _direct: Vec<_> = std::iter::from_fn(direct).collect();
-        let _queued: Vec<_> = std::iter::from_fn(|| limits.enqueue(address)).collect();
+        let _queued: Vec<_> = std::iter::from_fn(|| limits.enqueue(address, || false)).collect();
         let others: Vec<_> = std::iter::from_fn(|| limits.proxy_permit()).collect();
         assert_eq!((others.len(), limits.files.free()), (17, 0));
         assert!(limits.permit(address).is_some(), "QUIC needs no file");
@@ -551,8 +598,9 @@ mod tests {
             let limits = EndpointLimits { files_max, ..EndpointLimits::default() };
             let limits = Arc::new(ConnectionLimits::new(limits));
             let address = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
-            let queue =
-                |host| std::iter::from_fn(|| limits.enqueue(address(host))).collect::<Vec<_>>();
+            let queue = |host| {
+                std::iter::from_fn(|| limits.enqueue(address(host), || false)).collect::<Vec<_>>()
+            };
             let queued: Vec<_> = (1..100).map(queue).collect();
             let lengths: Vec<_> = queued.iter().map(Vec::len).collect();
             assert_eq!(lengths[..4], [first, 512, 512, 512]);

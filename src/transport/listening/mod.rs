@@ -29,6 +29,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use futures::future::BoxFuture;
 use quinn::crypto::HmacKey;
 use ring::hmac;
 use tokio::runtime::Handle;
@@ -257,10 +258,15 @@ impl Endpoint {
         self.connection_limits.is_half_full(remote)
     }
 
-    /// Lets a connection over TCP wait for its permit. `None`: the node is full, or too many connections wait.
+    /// Lets a connection over TCP wait for its permit. `None`: the node is full, or too many connections wait and `make_room` has
+    /// not closed one of them.
     #[must_use]
-    pub fn enqueue(&self, remote: SocketAddr) -> Option<QueuedConnection> {
-        self.connection_limits.enqueue(remote)
+    pub fn enqueue(
+        &self,
+        remote: SocketAddr,
+        make_room: impl FnOnce() -> bool,
+    ) -> Option<QueuedConnection> {
+        self.connection_limits.enqueue(remote, make_room)
     }
 
     /// The network of a client that limits apply to, as [`Connection::network`].
@@ -351,15 +357,31 @@ impl Accepting {
     /// # Errors
     /// [`AcceptError`]; `TimedOut` after five seconds.
     pub async fn complete(self) -> Result<Connection, AcceptError> {
+        self.complete_unless(|_| Box::pin(std::future::pending())).await
+    }
+
+    /// Runs the handshake beside `gives_up`, which can use the connection's permit meanwhile.
+    ///
+    /// # Errors
+    /// As [`Self::complete`]; also `TimedOut` if `gives_up` completes first.
+    pub async fn complete_unless(
+        self,
+        gives_up: impl FnOnce(&ConnectionPermit) -> BoxFuture<'_, ()>,
+    ) -> Result<Connection, AcceptError> {
         let Self { incoming, role, mut permit } = self;
         let address = incoming.remote();
         let handshake = Box::pin(incoming.complete(role));
-        let result = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-            Ok(Ok(connection)) => {
+        let completed = tokio::select! {
+            biased;
+            completed = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake) => completed.ok(),
+            () = gives_up(&permit) => None,
+        };
+        let result = match completed {
+            Some(Ok(connection)) => {
                 permit.handshake_done();
                 Ok(connection.in_slot(permit))
             }
-            Ok(Err(source)) => {
+            Some(Err(source)) => {
                 // A peer that gets as far as certificates has a validated address.
                 if role == EndpointRole::Peer
                     && matches!(source, Closed::Tls { alert, .. } if CERTIFICATE_ALERTS.contains(&alert))
@@ -368,7 +390,7 @@ impl Accepting {
                 }
                 Err(AcceptError::Handshake { address, source })
             }
-            Err(_) => Err(AcceptError::TimedOut { address }),
+            None => Err(AcceptError::TimedOut { address }),
         };
         match &result {
             Ok(_) => metrics::connection_accepted(role.label()),

@@ -14,7 +14,7 @@ use super::receive_buffer::ReceiveBuffer;
 use super::{LARGE_LOGIN_BYTES, lock};
 use crate::tcp::{FirstBytes, proxy_protocol};
 use quorate_domain::limits::{ClientClass, Exceeded};
-use quorate_runtime::memory::{BufferAccount, Holder, SocketAccount};
+use quorate_runtime::memory::{BufferAccount, Holder, Reset, SocketAccount};
 use quorate_runtime::platform;
 use quorate_runtime::telemetry::metrics;
 
@@ -151,6 +151,12 @@ impl Socket {
         poll: impl FnOnce(Pin<&mut TcpStream>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         self.with(|stream| Ok(poll(Pin::new(stream))))?
+    }
+}
+
+impl Reset for Socket {
+    fn reset(&self) {
+        Self::reset(self);
     }
 }
 

@@ -73,7 +73,13 @@ impl MeteredStream {
     }
 
     pub(in crate::tcp) fn belongs_to(&self, address: IpAddr, account: Option<SocketAccount>) {
+        account.iter().for_each(|it| self.attach_to(it));
         *lock(&self.socket.client) = (address, account);
+    }
+
+    /// Lets the account reset this socket.
+    pub(in crate::tcp) fn attach_to(&self, account: &SocketAccount) {
+        account.attach(Arc::<Socket>::downgrade(&self.socket));
     }
 
     pub(in crate::tcp) fn login(&self) -> Login {

@@ -1,0 +1,145 @@
+//! Chooses the stalled login that has to leave when a new one finds no room. Pure: the caller passes `now`.
+//!
+//! The clients of an address cannot be distinguished before their login, except by their progress. The victim therefore comes
+//! from the address with the most stalled logins, and has stalled for long. The very oldest ones stay, so that a slow fleet
+//! whose retries displace each other still makes progress.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use quorate_runtime::memory::SocketAccount;
+
+/// The oldest quarter of an address's stalled logins stays, within these bounds.
+const KEPT_MIN: usize = 32;
+const KEPT_MAX: usize = 512;
+
+/// What a login holds, and a new one can take over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Room {
+    /// A TCP connection has a file, and a place in the queue of its address.
+    File,
+    /// A QUIC connection has memory that is set aside, or else a login slot.
+    Memory,
+}
+
+impl Room {
+    /// How long a login may stall safely. A new TCP connection would be closed otherwise, whereas a QUIC client only waits.
+    fn grace(self) -> Duration {
+        match self {
+            Self::File => Duration::from_millis(500),
+            Self::Memory => Duration::from_secs(2),
+        }
+    }
+}
+
+/// The logins of crowded addresses that wait for their clients. Clones share them.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct StalledLogins(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// No address is empty, and the numbers of its logins rise with time.
+    by_address: BTreeMap<(Room, IpAddr), BTreeMap<u64, (Instant, SocketAccount)>>,
+    added: u64,
+}
+
+/// Keeps a login among the stalled ones until it is dropped.
+#[derive(Debug)]
+pub(super) struct Stall {
+    logins: StalledLogins,
+    address: (Room, IpAddr),
+    number: u64,
+}
+
+impl StalledLogins {
+    pub(super) fn add(
+        &self,
+        room: Room,
+        network: IpAddr,
+        socket: &SocketAccount,
+        now: Instant,
+    ) -> Stall {
+        let mut state = self.lock();
+        state.added += 1;
+        let (address, number) = ((room, network), state.added);
+        state.by_address.entry(address).or_default().insert(number, (now, socket.clone()));
+        Stall { logins: self.clone(), address, number }
+    }
+
+    /// Removes the login that has to leave, if any has stalled for long enough.
+    pub(super) fn take_victim(&self, room: Room, now: Instant) -> Option<SocketAccount> {
+        let mut state = self.lock();
+        let addresses = state.by_address.iter_mut().filter(|(address, _)| address.0 == room);
+        let (_, logins) = addresses.max_by_key(|(_, logins)| logins.len())?;
+        let kept = (logins.len() / 4).clamp(KEPT_MIN, KEPT_MAX);
+        let (&number, _) = logins.iter().nth(kept).filter(|(_, it)| now >= it.0 + room.grace())?;
+        logins.remove(&number).map(|(_, socket)| socket)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        let by_address = &mut self.logins.lock().by_address;
+        let Some(logins) = by_address.get_mut(&self.address) else { return };
+        logins.remove(&self.number);
+        if logins.is_empty() {
+            by_address.remove(&self.address);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_runtime::clock::Clock;
+
+    fn stall(
+        logins: &StalledLogins,
+        host: u8,
+        count: usize,
+        now: Instant,
+    ) -> Vec<(Stall, SocketAccount)> {
+        let add = |_| {
+            let socket = SocketAccount::default();
+            (logins.add(Room::File, [10, 0, 0, host].into(), &socket, now), socket)
+        };
+        (0..count).map(add).collect()
+    }
+
+    fn victims(crowd: &[(Stall, SocketAccount)]) -> Vec<usize> {
+        (0..crowd.len()).filter(|number| crowd[*number].1.is_refused()).collect()
+    }
+
+    #[test]
+    fn the_victim_is_an_old_login_of_the_largest_address() {
+        let (logins, start) = (StalledLogins::default(), Clock::system().now());
+        let (other, flood) = (stall(&logins, 1, 1_000, start), stall(&logins, 2, 4_000, start));
+        assert!(logins.take_victim(Room::File, start).is_none());
+        let now = start + Duration::from_secs(9);
+        assert!(logins.take_victim(Room::Memory, now).is_none());
+        for _ in 0..3 {
+            logins.take_victim(Room::File, now).unwrap().set_refused(true);
+        }
+        assert_eq!([victims(&other), victims(&flood)], [vec![], vec![512, 513, 514]]);
+        drop((other, flood));
+        assert!(logins.lock().by_address.is_empty());
+    }
+
+    #[test]
+    fn the_oldest_and_the_recent_logins_stay() {
+        let (logins, start) = (StalledLogins::default(), Clock::system().now());
+        let now = start + Duration::from_secs(9);
+        let (old, recent) = (stall(&logins, 1, 100, start), stall(&logins, 1, 20, now));
+        std::iter::from_fn(|| logins.take_victim(Room::File, now))
+            .for_each(|it| it.set_refused(true));
+        assert_eq!([victims(&old), victims(&recent)], [(KEPT_MIN..100).collect(), vec![]]);
+    }
+}
