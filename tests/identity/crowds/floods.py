@@ -11,7 +11,7 @@ from typing import Any
 from crowds.clients import Client, Http, Mqtt, WebSocket
 from crowds.http2 import GROWTH_MIB_MAX, HEADERS, RESET, WIDE_WINDOW, restart_with_tls, send_requests
 from crowds.nodes import PASSWORD, Checks, Cluster
-from crowds.shares import SMALL_NODE
+from crowds.shares import FILES, SMALL_NODE, restart_with_few_files
 
 # Together they are more than the 4,096 logins that may wait for one address.
 CONNECTIONS, STREAMS = 60, 100
@@ -23,6 +23,8 @@ GUESSES = 1_500
 CLONES, CLONES_S = 600, 8
 POLLERS, POLL_S = 600, 2
 STALLED, ESTABLISHED = 1_000, 1
+# They are more than the logins in progress of one address.
+STALE = 400
 STALLED_BEGINNINGS = [
     ("mqtt_listen", b"\x10\x20"),
     ("web_listen", b"GET /v1/topics/news HTTP/1.1\r\n"),
@@ -108,6 +110,18 @@ async def guess(client: Client) -> None:
 async def password_flood(kind: type[Client], cluster: Cluster) -> None:
     """No neighbour waits for the unknown names: neither a token, nor a password that has been used, nor a new password."""
     guessers = [kind(cluster, f"guesser{number}") for number in range(GUESSES)]
+    await check_password_neighbours(cluster, guessers)
+
+
+async def stale_passwords(cluster: Cluster) -> None:
+    """Only a check shows that the first password of an existing principal is wrong."""
+    devices: list[Client] = [Mqtt(cluster, f"device{number}") for number in range(STALE)]
+    for first in range(0, STALE, 50):
+        cluster.apply("\n".join(f'add principal "{it.name}" "changed" ["USER"]' for it in devices[first : first + 50]))
+    await check_password_neighbours(cluster, devices)
+
+
+async def check_password_neighbours(cluster: Cluster, guessers: list[Client]) -> None:
     cluster.secrets |= {guesser.name: PASSWORD for guesser in guessers}
     cluster.secret("ann")
     cluster.apply(f'add principal "newcomer" "{PASSWORD}" ["USER"]')
@@ -115,7 +129,7 @@ async def password_flood(kind: type[Client], cluster: Cluster) -> None:
     (await Mqtt(cluster, "admin").log_in()).close()
     logins = [asyncio.create_task(guess(guesser)) for guesser in guessers]
     await asyncio.wait(logins, return_when=asyncio.FIRST_COMPLETED)
-    await asyncio.sleep(0.5)
+    await asyncio.sleep(1)
     for name in ("ann", "admin", "newcomer"):
         with closing(Mqtt(cluster, name)) as neighbour:
             await neighbour.log_in()
@@ -123,7 +137,7 @@ async def password_flood(kind: type[Client], cluster: Cluster) -> None:
     for login in logins:
         login.cancel()
     await asyncio.gather(*logins, return_exceptions=True)
-    assert answered < GUESSES / 5, f"the neighbour has waited for {answered} password checks"
+    assert answered < len(guessers) / 5, f"the neighbour has waited for {answered} password checks"
 
 
 async def refused_pollers(cluster: Cluster) -> None:
@@ -177,8 +191,30 @@ async def stalled_logins(cluster: Cluster) -> None:
             assert states == {ESTABLISHED}, f"the neighbour has waited for the timeout of {beginning!r}"
 
 
+async def stalled_logins_at_limit(cluster: Cluster) -> None:
+    """The crowd has more stalled or silent connections than the node has files, and the neighbours replace some of them."""
+    restart_with_few_files(cluster)
+    cluster.secret("ann")
+    for protocol, beginning in [("mqtt_listen", b""), *STALLED_BEGINNINGS]:
+        address = ("127.0.0.1", cluster.port(protocol, 0))
+        before = cluster.refusals("logins")
+        with ExitStack() as crowd:
+            for _ in range(FILES):
+                link = crowd.enter_context(socket.create_connection(address))
+                link.send(
+                    beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])).replace(b"PAUSE", b"")
+                )
+            await asyncio.sleep(3)
+            for kind in (Mqtt, WebSocket):
+                await crowd.enter_context(closing(kind(cluster, "ann"))).log_in()
+            assert cluster.refusals("logins") > before, f"no connection with {beginning!r} was replaced"
+        await asyncio.sleep(1)
+
+
 CHECKS: Checks = {
     "stalled_logins": (stalled_logins, {}),
+    "stalled_logins_at_limit": (stalled_logins_at_limit, {}),
+    "stale_passwords": (stale_passwords, {}),
     "connection_burst": (connection_burst, {}),
     "password_flood": (partial(password_flood, Mqtt), {}),
     "password_flood_websocket": (partial(password_flood, WebSocket), {}),

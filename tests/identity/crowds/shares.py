@@ -15,7 +15,7 @@ from crowds.nodes import MIB, Checks, Cluster
 
 ROOT = Path(__file__).resolve().parents[3]
 TABLE = ROOT / "docs/reference/named-limits.md"
-# Each user may always have two connections, so the reserve of a much lower limit cannot serve a hundred users.
+# Each user may always have one connection, so the reserve of a much lower limit cannot serve a hundred users.
 CONNECTIONS = 2000
 FILES = 3000
 # All limits on connections must refuse before this number.
@@ -33,8 +33,14 @@ def assert_table_is_covered() -> None:
     assert names <= CHECKS.keys(), f"no check fills {names - CHECKS.keys()}"
 
 
-async def round_trip(cluster: Cluster, name: str, size: int = 100) -> None:
+def fresh(name: str, client: str) -> str:
+    """A full node may leave an end user one connection, and may see the next one before the end of the previous one."""
+    return name if name in ("backend", "admin") else f"{name}-{client}"
+
+
+async def round_trip(cluster: Cluster, user: str, size: int = 100) -> None:
     for protocol in (Mqtt, WebSocket):
+        name = fresh(user, protocol.__name__)
         path, value = f"{name}/{time.monotonic_ns()}", b"v" * size
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             client = await protocol(cluster, name).log_in()
@@ -47,7 +53,8 @@ async def round_trip(cluster: Cluster, name: str, size: int = 100) -> None:
 async def others_work(cluster: Cluster, newcomer: str) -> None:
     for name in (newcomer, "backend", "admin"):
         await round_trip(cluster, name)
-        cluster.quorate("topics", "set", cluster.profile(name, 0), f"{name}/native", newcomer, "--add=string")
+        profile = cluster.profile(fresh(name, "native"), 0)
+        cluster.quorate("topics", "set", profile, f"{name}/native", newcomer, "--add=string")
 
 
 async def connections(limit: str, cluster: Cluster) -> None:
@@ -73,11 +80,15 @@ async def connections(limit: str, cluster: Cluster) -> None:
         client.close()
 
 
-async def open_files(cluster: Cluster) -> None:
+def restart_with_few_files(cluster: Cluster) -> None:
     cluster.kill(0)
     cluster.launcher = ["prlimit", f"--nofile={FILES}"]
     cluster.start(0)
     cluster.until(lambda: cluster.is_ready(0))
+
+
+async def open_files(cluster: Cluster) -> None:
+    restart_with_few_files(cluster)
     await connections("open_files", cluster)
     assert "Too many open files" not in cluster.log()
 
