@@ -394,7 +394,7 @@ async fn open_session(
         let turn = context.take_login(client, checked_credentials(hello), |logins| {
             logins.take_in_turn(client, key, QUEUE_TIMEOUT)
         });
-        let permit = waiting.await_turn(Box::pin(turn)).await;
+        let permit = waiting.await_turn(Box::pin(identity.unless_abandoned(Box::pin(turn)))).await;
         deadline += context.clock.since(since);
         let permit = permit?;
         let opened =

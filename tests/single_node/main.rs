@@ -13,6 +13,5 @@ mod pressure;
 mod publish;
 mod resume;
 mod sessions;
-mod stalled_quic;
 mod subscribe;
 mod unread;

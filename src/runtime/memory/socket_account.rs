@@ -60,7 +60,7 @@ impl SocketAccount {
         let _is_attached_already = self.0.socket.set(socket);
     }
 
-    /// Ends the connection without a farewell. A QUIC connection has no socket of its own, so its task must await [`Self::reset`].
+    /// Ends the connection without a farewell. QUIC connections share their socket, so their tasks must await [`Self::reset`].
     pub fn reset_now(&self) {
         if let Some(socket) = self.0.socket.get().and_then(Weak::upgrade) {
             socket.reset();

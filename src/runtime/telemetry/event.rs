@@ -492,8 +492,8 @@ events! {
         `map` statement. See [Identity providers](docs/secure/providers.md)."]
     CLAIM_DROPPED = "Q-502";
     /// A password was refused without a check, because its address has sent too many wrong ones for the principal.
-    #[remedy = "Correct the passwords of the clients at the address in the field `remote`, and give each device its own \
-        principal. See [Password guesses](docs/secure/threat-model.md#password-guesses)."]
+    #[remedy = "Correct the passwords of the clients at the address in the field `remote`. A password of at least 64 \
+        bytes is never refused in this way. See [Password guesses](docs/secure/threat-model.md#password-guesses)."]
     GUESSES_LIMITED = "Q-503";
     /// The renewed certificate and CAs were loaded and are used for new connections.
     #[remedy = "Nothing."]

@@ -111,6 +111,8 @@ async def password_flood(kind: type[Client], cluster: Cluster) -> None:
     """No neighbour waits for the unknown names: neither a token, nor a password that has been used, nor a new password."""
     guessers = [kind(cluster, f"guesser{number}") for number in range(GUESSES)]
     await check_password_neighbours(cluster, guessers)
+    cluster.until(lambda: cluster.metric("logins_waiting") < GUESSES / 10)
+    assert cluster.metric("authentications_failed_total") < 0.8 * GUESSES, "logins have stayed after their clients"
 
 
 async def stale_passwords(cluster: Cluster) -> None:

@@ -3,3 +3,4 @@
 mod jwt;
 mod membership;
 mod publish_rate;
+mod stalled_quic;

@@ -183,8 +183,8 @@ impl PasswordGate {
         stored: Option<String>,
     ) {
         let guesser = self.tag(network, &[principal]);
-        let Some(stored) = stored.filter(|_| !self.early.is_spent(guesser, self.clock.now()))
-        else {
+        let is_spent = is_guessable(password) && self.early.is_spent(guesser, self.clock.now());
+        let Some(stored) = stored.filter(|_| !is_spent) else {
             return;
         };
         let Ok(place) = Arc::clone(&self.retries).try_acquire_owned() else { return };
@@ -352,7 +352,7 @@ impl PasswordGate {
     }
 }
 
-fn is_guessable(password: &str) -> bool {
+pub(super) fn is_guessable(password: &str) -> bool {
     // PBKDF2, which imported hashes use, ignores zero bytes at the end of a password.
     password.trim_end_matches('\0').len() < UNGUESSABLE_BYTES
 }
@@ -502,7 +502,15 @@ mod tests {
 
     /// The verdicts for `logins`, which arrive after 50 wrong passwords, and the number of hashes that precede each.
     async fn behind(names_exist: bool, logins: &[(&str, &str, bool)]) -> Vec<(Verdict, u64)> {
-        let ((supervisor, gate), stored) = (start(), hash("right"));
+        behind_with("right", names_exist, logins).await
+    }
+
+    async fn behind_with(
+        right: &str,
+        names_exist: bool,
+        logins: &[(&str, &str, bool)],
+    ) -> Vec<(Verdict, u64)> {
+        let ((supervisor, gate), stored) = (start(), hash(right));
         let place = gate.queues.join(login(1, "", "").network).unwrap();
         let turn = place.turn().await;
         let names: Vec<_> = (0..50).map(|number| format!("nobody {number}")).collect();
@@ -551,7 +559,8 @@ mod tests {
         let passes = |login| {
             gate.await_early_check(Stage::Arrived, login, Some(&stored)).now_or_never().is_some()
         };
-        assert_eq!([right, right, wrong, right].map(passes), [true, true, false, false]);
+        assert_eq!([right, wrong, right].map(passes), [true, false, true]);
+        assert_eq!([wrong, wrong, right].map(passes), [false; 3]);
     }
 
     #[test]
@@ -570,9 +579,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_guesser_gets_one_early_check() {
-        let results = behind(false, &[("ann", "right", true), ("ann", "typo", true)]).await;
-        assert!(results[0].0 == Verdict::Right && results[0].1 > 50, "{results:?}");
+    async fn a_guesser_gets_few_early_checks_unless_its_passwords_are_long() {
+        for (length, typos, is_early) in [(9, 2, true), (9, 3, false), (UNGUESSABLE_BYTES, 5, true)]
+        {
+            let passwords: Vec<_> = (0..=typos).map(|it| format!("{it:0length$}")).collect();
+            let logins: Vec<_> = passwords.iter().map(|it| ("ann", it.as_str(), true)).collect();
+            let (verdict, hashes) = behind_with(&passwords[0], false, &logins).await[0];
+            assert_eq!((verdict, hashes < 50), (Verdict::Right, is_early), "{length} {typos}");
+        }
     }
 
     #[tokio::test]

@@ -102,6 +102,21 @@ impl Identity<'_> {
             && self.arrival.precedes(session)
     }
 
+    /// Awaits the `turn` of a login, unless the client gives up. Its retries would otherwise fill the queue of its address.
+    ///
+    /// # Errors
+    /// The error of `turn`, or [`ErrorCode::NotConnected`].
+    pub async fn unless_abandoned<T>(
+        self,
+        turn: impl Future<Output = Result<T, OpenRefused>> + Unpin,
+    ) -> Result<T, OpenRefused> {
+        tokio::select! {
+            biased;
+            taken = turn => taken,
+            () = self.abandoned() => Err(client_left()),
+        }
+    }
+
     /// Completes when the client has given up.
     async fn abandoned(self) {
         tokio::time::sleep_until(self.arrival.abandoned_at).await;

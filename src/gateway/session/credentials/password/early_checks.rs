@@ -7,7 +7,7 @@
 //! The newest password comes first, because the turns reach the oldest ones anyway. A client that arrives behind a flood thus does
 //! not wait for it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,11 +16,15 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::session::credentials::guesses::Tag;
+use crate::session::credentials::password_gate::is_guessable;
 
-/// How long the spent guessers are kept together.
+/// The early checks of one guesser that may fail within [`SPENT_TIME`]. A typo must not cost a user the next one.
+const FAILURES_MAX: u8 = 3;
+/// How long the failures are kept together.
 const SPENT_TIME: Duration = Duration::from_secs(60);
-/// A proof answers without a check, so only this number bounds such guesses. One core checks about as many in [`SPENT_TIME`].
-const PROVEN_SPENT_MAX: usize = 4_096;
+/// A proof answers without a check, so only this number of guessers bounds such guesses. One core checks about as many passwords
+/// in [`SPENT_TIME`].
+const PROVEN_SPENT_MAX: usize = 1_024;
 
 /// A network, and the place of a password among its waiting ones. The highest place is checked first.
 type Place = (Option<IpAddr>, Stage, u64);
@@ -30,6 +34,8 @@ type Place = (Option<IpAddr>, Stage, u64);
 pub(crate) enum Stage {
     /// It has its permit and will soon have its own turn, or it was refused.
     Later,
+    /// It waits for a permit, and an early check for its principal has failed.
+    Repeated,
     /// It waits for a permit.
     Arrived,
 }
@@ -41,9 +47,9 @@ pub(in crate::session::credentials) struct EarlyChecks(Mutex<State>);
 struct State {
     waiting: BTreeMap<Place, Candidate>,
     offered: u64,
-    /// The guessers whose early check was not right. They get no other for a while, because the limit on guesses cannot count these
-    /// checks without revealing which names have had one.
-    spent: HashSet<Tag>,
+    /// The early checks of each guesser that were not right. The limit on guesses cannot count them without revealing which names
+    /// have had one.
+    spent: HashMap<Tag, u8>,
     cleared_at: Option<Instant>,
 }
 
@@ -80,6 +86,8 @@ impl EarlyChecks {
         let _offer = {
             let mut state = self.lock();
             state.offered += 1;
+            let has_failed = state.spent.contains_key(&guesser);
+            let stage = if has_failed { stage.min(Stage::Repeated) } else { stage };
             let place = (network, stage, state.offered);
             state.waiting.insert(place, Candidate { stored, password, guesser, right });
             Offer(self, place)
@@ -102,7 +110,8 @@ impl EarlyChecks {
                 .range((network, Stage::Later, 0)..=(network, Stage::Arrived, u64::MAX))
                 .next_back()?;
             let candidate = state.waiting.remove(&place)?;
-            if state.spent.insert(candidate.guesser) {
+            if !state.is_spent(candidate.guesser) || !is_guessable(&candidate.password) {
+                state.count(candidate.guesser);
                 return Some(candidate);
             }
         }
@@ -115,35 +124,53 @@ impl EarlyChecks {
         is_proven: bool,
         now: Instant,
     ) -> Option<bool> {
-        let spent = &mut self.lock_at(now).spent;
-        if spent.contains(&guesser) || spent.len() >= PROVEN_SPENT_MAX {
+        let mut state = self.lock_at(now);
+        if state.is_spent(guesser) || state.spent.len() >= PROVEN_SPENT_MAX {
             return None;
         }
         if !is_proven {
-            spent.insert(guesser);
+            state.count(guesser);
         }
         Some(is_proven)
     }
 
     pub(in crate::session::credentials) fn is_spent(&self, guesser: Tag, now: Instant) -> bool {
-        self.lock_at(now).spent.contains(&guesser)
+        self.lock_at(now).is_spent(guesser)
     }
 
     pub(in crate::session::credentials) fn was_right(&self, candidate: Candidate) {
-        self.lock().spent.remove(&candidate.guesser);
+        self.lock().refund(candidate.guesser);
         let _has_left = candidate.right.send(());
     }
 
     fn lock_at(&self, now: Instant) -> MutexGuard<'_, State> {
         let mut state = self.lock();
         if state.cleared_at.is_none_or(|at| now >= at + SPENT_TIME) {
-            (state.spent, state.cleared_at) = (HashSet::new(), Some(now));
+            (state.spent, state.cleared_at) = (HashMap::new(), Some(now));
         }
         state
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn is_spent(&self, guesser: Tag) -> bool {
+        self.spent.get(&guesser).is_some_and(|failures| *failures >= FAILURES_MAX)
+    }
+
+    /// A check counts as failed until it is refunded.
+    fn count(&mut self, guesser: Tag) {
+        let failures = self.spent.entry(guesser).or_default();
+        *failures = failures.saturating_add(1);
+    }
+
+    fn refund(&mut self, guesser: Tag) {
+        if let Some(failures @ 2..) = self.spent.remove(&guesser) {
+            self.spent.insert(guesser, failures - 1);
+        }
     }
 }
 
