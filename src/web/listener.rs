@@ -306,6 +306,7 @@ impl Server {
                 }
                 let permit = connection.permit();
                 let mut response = if has_host {
+                    let _work = connection.begin_work();
                     gateway.await_login(Some(&permit), pin!(router.call(request))).await?
                 } else {
                     metrics::web_request_failed(StatusCode::BAD_REQUEST.as_u16());
@@ -416,11 +417,10 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
     let mut connection = pin!(connection);
     let permit = client.permit();
     let mut reset = pin!(permit.socket().reset());
-    let first_request = Box::pin(client.first_request());
-    let mut first_request = Box::pin(gateway.await_client(Some(&permit), first_request)).fuse();
+    let mut making_way = Box::pin(gateway.make_way_for_client(&permit, || client.awaits_client()));
     let deadline = loop {
         tokio::select! {
-            () = &mut first_request => {}
+            never = &mut making_way => match never {},
             ended = connection.as_mut() => {
                 // A request that could not be read. Other errors are the network's.
                 if let Err(error) = ended

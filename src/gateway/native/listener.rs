@@ -46,7 +46,7 @@ async fn serve(context: Arc<GatewayContext>, accepting: Accepting, _placement: P
     let completing = accepting.complete_unless(|permit| {
         Box::pin(async move {
             tokio::select! {
-                never = gateway.make_way_for_client(permit) => match never {},
+                never = gateway.make_way_for_client(permit, || true) => match never {},
                 () = permit.socket().reset() => {}
             }
         })

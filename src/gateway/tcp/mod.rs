@@ -213,7 +213,9 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             && let Some(permit) = endpoint.permit(remote)
         {
             start(stream, remote, permit);
-        } else if let Some(connection) = endpoint.enqueue(remote, || context.displace(Room::File)) {
+        } else if let Some(connection) = endpoint
+            .enqueue(remote, |network, waiting| context.displace(Room::File, network, waiting))
+        {
             queued.push(wait_in_queue(&context, stream, remote, connection));
         } else {
             metrics::connection_refused(EDGE);

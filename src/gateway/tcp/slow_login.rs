@@ -22,6 +22,9 @@ pub(crate) const WAITING_LOGIN_BYTES: u64 = 48 * 1024;
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a step of a login keeps its slot. Stalling clients can slow their address down to 256 connections in this time.
 const CLIENT_TIME: Duration = Duration::from_millis(20);
+/// The same while the node is behind.
+const CLIENT_TIME_MAX: Duration = Duration::from_millis(500);
+const LATENESS_FACTOR: u32 = 8;
 
 impl GatewayContext {
     /// Awaits a step of a login that depends on the client alone. A slow client stays without a slot for its further steps.
@@ -31,26 +34,47 @@ impl GatewayContext {
         step: impl Future<Output = T> + Unpin,
     ) -> T {
         let Some(permit) = permit.filter(|it| it.has_login_slot()) else { return step.await };
-        beside(step, self.make_way_for_client(permit)).await
+        beside(step, self.make_way_for_client(permit, || true)).await
     }
 
-    /// Runs beside a step that depends on the client alone.
-    pub(crate) async fn make_way_for_client(&self, permit: &ConnectionPermit) -> Infallible {
-        tokio::time::sleep(CLIENT_TIME).await;
-        let mut with_slot = None;
-        let attempt = || {
-            permit.give_up_login_slot(|network| self.stalled_cover(permit, network));
-            if !permit.has_login_slot() {
-                with_slot = None;
-            } else if !permit.is_tcp() && permit.has_last_login_slot() {
-                // Without memory for a cover, a QUIC login can make way only by leaving.
-                if with_slot.is_none() {
-                    with_slot = permit.network().map(|network| self.stall(permit, network));
+    /// Runs beside a connection, and gives its login slot up whenever it `awaits_client`.
+    pub async fn make_way_for_client(
+        &self,
+        permit: &ConnectionPermit,
+        awaits_client: impl Fn() -> bool,
+    ) -> Infallible {
+        loop {
+            permit.await_login_slot().await;
+            self.give_client_time(permit).await;
+            let mut with_slot = None;
+            let attempt = || {
+                if awaits_client() {
+                    permit.give_up_login_slot(|network| self.stalled_cover(permit, network));
                 }
-                self.displace(Room::Memory);
+                // Without memory for a cover, a QUIC login can make way only by leaving.
+                if !permit.is_tcp()
+                    && let Some(network) = permit.network().filter(|_| permit.has_last_login_slot())
+                {
+                    with_slot.get_or_insert_with(|| self.stall(permit, network));
+                    self.displace(Room::Memory, network, 0);
+                }
+            };
+            give_up_slot(permit, attempt).await;
+        }
+    }
+
+    /// A new connection in this slot would only add to the work of a node that is behind, so the time grows with its delay.
+    async fn give_client_time(&self, permit: &ConnectionPermit) {
+        let (start, gate) = (self.clock.now(), &self.credentials.gate);
+        tokio::time::sleep(CLIENT_TIME).await;
+        let lateness = self.clock.since(start).saturating_sub(CLIENT_TIME);
+        let time = match permit.network() {
+            Some(network) if gate.has_backlog(network) && !gate.is_flooded(network) => {
+                CLIENT_TIME_MAX
             }
+            _ => CLIENT_TIME_MAX.min(CLIENT_TIME + LATENESS_FACTOR * lateness),
         };
-        keep_making_way(permit, attempt).await
+        tokio::time::sleep_until(start + time).await;
     }
 
     /// Awaits the answer to a message that may log its connection in.
@@ -68,7 +92,12 @@ impl GatewayContext {
             true if gate.is_flooded(network) => self.cover(permit, network),
             true => SetAside::take(self, network, WAITING_LOGIN_BYTES).map(Some),
         };
-        let making_way = keep_making_way(permit, || permit.give_up_login_slot(take_cover));
+        let making_way = async {
+            loop {
+                permit.await_login_slot().await;
+                give_up_slot(permit, || permit.give_up_login_slot(take_cover)).await;
+            }
+        };
         beside(login, making_way).await
     }
 
@@ -101,8 +130,10 @@ impl GatewayContext {
     }
 
     /// Closes a stalled login, so that a new one can have its room. Returns false if none has stalled for long enough.
-    pub(super) fn displace(&self, room: Room) -> bool {
-        let Some(victim) = self.stalled_logins.take_victim(room, self.clock.now()) else {
+    pub(super) fn displace(&self, room: Room, network: IpAddr, waiting: usize) -> bool {
+        let Some(victim) =
+            self.stalled_logins.take_victim(room, network, waiting, self.clock.now())
+        else {
             return false;
         };
         metrics::limit_exceeded(Limit::Logins);
@@ -134,13 +165,13 @@ impl GatewayContext {
     }
 }
 
-/// Repeats an `attempt` to give the login slot up.
-async fn keep_making_way(permit: &ConnectionPermit, mut attempt: impl FnMut()) -> Infallible {
+/// Repeats an `attempt` until the connection has no login slot.
+async fn give_up_slot(permit: &ConnectionPermit, mut attempt: impl FnMut()) {
+    attempt();
     while permit.has_login_slot() {
-        attempt();
         tokio::time::sleep(REVIEW_INTERVAL).await;
+        attempt();
     }
-    std::future::pending().await
 }
 
 async fn beside<T>(

@@ -70,10 +70,18 @@ impl StalledLogins {
         Stall { logins: self.clone(), address, number }
     }
 
-    /// Removes the login that has to leave, if any has stalled for long enough.
-    pub(super) fn take_victim(&self, room: Room, now: Instant) -> Option<SocketAccount> {
+    /// Removes the login that has to leave for a new one from `network`, which has so many `waiting` connections. Another address
+    /// gives way only if it has more stalled logins than that.
+    pub(super) fn take_victim(
+        &self,
+        room: Room,
+        network: IpAddr,
+        waiting: usize,
+        now: Instant,
+    ) -> Option<SocketAccount> {
         let mut state = self.lock();
-        let addresses = state.by_address.iter_mut().filter(|(address, _)| address.0 == room);
+        let addresses = (state.by_address.iter_mut())
+            .filter(|(it, logins)| it.0 == room && (it.1 == network || logins.len() > waiting));
         let (_, logins) = addresses.max_by_key(|(_, logins)| logins.len())?;
         let kept = (logins.len() / 4).clamp(KEPT_MIN, KEPT_MAX);
         let (&number, _) = logins.iter().nth(kept).filter(|(_, it)| now >= it.0 + room.grace())?;
@@ -101,6 +109,8 @@ mod tests {
     use super::*;
     use quorate_runtime::clock::Clock;
 
+    const NEW: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
+
     fn stall(
         logins: &StalledLogins,
         host: u8,
@@ -122,11 +132,15 @@ mod tests {
     fn the_victim_is_an_old_login_of_the_largest_address() {
         let (logins, start) = (StalledLogins::default(), Clock::system().now());
         let (other, flood) = (stall(&logins, 1, 1_000, start), stall(&logins, 2, 4_000, start));
-        assert!(logins.take_victim(Room::File, start).is_none());
+        assert!(logins.take_victim(Room::File, NEW, 0, start).is_none());
         let now = start + Duration::from_secs(9);
-        assert!(logins.take_victim(Room::Memory, now).is_none());
+        assert!(logins.take_victim(Room::Memory, NEW, 0, now).is_none());
+        assert!(
+            logins.take_victim(Room::File, NEW, 5_000, now).is_none(),
+            "a larger flood has displaced them"
+        );
         for _ in 0..3 {
-            logins.take_victim(Room::File, now).unwrap().set_refused(true);
+            logins.take_victim(Room::File, NEW, 0, now).unwrap().set_refused(true);
         }
         assert_eq!([victims(&other), victims(&flood)], [vec![], vec![512, 513, 514]]);
         drop((other, flood));
@@ -138,7 +152,7 @@ mod tests {
         let (logins, start) = (StalledLogins::default(), Clock::system().now());
         let now = start + Duration::from_secs(9);
         let (old, recent) = (stall(&logins, 1, 100, start), stall(&logins, 1, 20, now));
-        std::iter::from_fn(|| logins.take_victim(Room::File, now))
+        std::iter::from_fn(|| logins.take_victim(Room::File, NEW, 0, now))
             .for_each(|it| it.set_refused(true));
         assert_eq!([victims(&old), victims(&recent)], [(KEPT_MIN..100).collect(), vec![]]);
     }

@@ -53,6 +53,25 @@ impl Carrier {
     }
 }
 
+#[derive(Debug, Clone, Copy, Default)]
+struct Weights {
+    quic: usize,
+    tcp: usize,
+}
+
+impl Weights {
+    fn of(&mut self, carrier: Carrier) -> &mut usize {
+        match carrier {
+            Carrier::Quic => &mut self.quic,
+            Carrier::Tcp => &mut self.tcp,
+        }
+    }
+
+    fn sum(self) -> usize {
+        self.quic + self.tcp
+    }
+}
+
 /// Whether an address may connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AddressState {
@@ -69,7 +88,7 @@ pub(super) enum AddressState {
 pub(super) struct AddressLimits {
     per_address_max: usize,
     /// The weight of the unauthenticated connections by address and carrier; no address has none.
-    open: HashMap<IpAddr, [usize; 2]>,
+    open: HashMap<IpAddr, Weights>,
     /// Their sum.
     open_total: usize,
     faults: AddressRateLimiters,
@@ -97,9 +116,8 @@ impl AddressLimits {
         now: Instant,
     ) -> AddressState {
         let faults = self.faults.used(network, now);
-        let weights = self.open.get(&network).copied().unwrap_or_default();
-        let [open, own] =
-            [weights.iter().sum(), weights[carrier as usize]].map(|it| it / QUIC_WEIGHT);
+        let mut weights = self.open.get(&network).copied().unwrap_or_default();
+        let [open, own] = [weights.sum(), *weights.of(carrier)].map(|it| it / QUIC_WEIGHT);
         // Where there were faults, unauthenticated connections count as faults too: otherwise any number
         // of simultaneous ones would pass for each point of decay.
         if faults > 0.0 && faults + open as f64 > f64::from(PENALTY.count) - 1.0 {
@@ -113,7 +131,7 @@ impl AddressLimits {
 
     /// Whether an address has half of the unauthenticated connections that it may have, or as many as there are free files.
     pub(super) fn is_half_full(&self, network: IpAddr, free_files: usize) -> bool {
-        (self.open.get(&network).map(|weights| weights.iter().sum::<usize>()))
+        (self.open.get(&network).map(|weights| weights.sum()))
             .is_some_and(|open| 2 * open / QUIC_WEIGHT >= self.open_max() || open >= free_files)
     }
 
@@ -139,17 +157,17 @@ impl AddressLimits {
 
     /// A connection of this address was opened.
     pub(super) fn opened(&mut self, network: IpAddr, carrier: Carrier) {
-        self.open.entry(network).or_default()[carrier as usize] += carrier.weight();
+        *self.open.entry(network).or_default().of(carrier) += carrier.weight();
         self.open_total += carrier.weight();
     }
 
     /// A connection of this address was authenticated, or closed.
     pub(super) fn mark_authenticated(&mut self, network: IpAddr, carrier: Carrier) {
         if let Some(weights) = self.open.get_mut(&network) {
-            let open = &mut weights[carrier as usize];
+            let open = weights.of(carrier);
             *open = open.saturating_sub(carrier.weight());
             self.open_total = self.open_total.saturating_sub(carrier.weight());
-            if *weights == [0; 2] {
+            if weights.sum() == 0 {
                 self.open.remove(&network);
             }
         }

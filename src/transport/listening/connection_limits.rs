@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ipnet::IpNet;
 use rustls::pki_types::CertificateDer;
+use tokio::sync::Notify;
 
 use super::address_limits::{AddressLimits, AddressState, Carrier, network_of};
 use super::client_verifier::{ClientCertificate, ClientVerifier};
@@ -165,10 +166,11 @@ impl ConnectionLimits {
     pub(super) fn enqueue(
         self: &Arc<Self>,
         address: SocketAddr,
-        make_room: impl FnOnce() -> bool,
+        make_room: impl FnOnce(IpAddr, usize) -> bool,
     ) -> Option<QueuedConnection> {
         let network = self.network(address);
-        if !self.may_queue(network) && !make_room() {
+        let make_room = |it| make_room(it, self.queues.waiting_of(network));
+        if !self.may_queue(network) && !network.is_some_and(make_room) {
             return None;
         }
         let permit = self.reserve(network, Carrier::Tcp)?;
@@ -204,6 +206,7 @@ impl ConnectionLimits {
             carrier,
             _file: file,
             is_unauthenticated: AtomicBool::new(false),
+            slot_taken: Notify::new(),
             cover: Mutex::default(),
             socket: SocketAccount::default(),
         };
@@ -245,6 +248,7 @@ pub struct ConnectionPermit {
     carrier: Carrier,
     _file: Option<OpenFile>,
     is_unauthenticated: AtomicBool,
+    slot_taken: Notify,
     /// What counts the unauthenticated connection instead of its address.
     cover: Mutex<Option<Cover>>,
     socket: SocketAccount,
@@ -272,6 +276,14 @@ impl ConnectionPermit {
     #[must_use]
     pub fn has_login_slot(&self) -> bool {
         self.is_unauthenticated.load(Ordering::Relaxed)
+    }
+
+    /// Completes as soon as the connection [has a login slot](Self::has_login_slot). Cancel-safe.
+    pub async fn await_login_slot(&self) {
+        let taken = self.slot_taken.notified();
+        if !self.has_login_slot() {
+            taken.await;
+        }
     }
 
     /// Whether the connection is unauthenticated, and other clients of its address may need what it holds.
@@ -360,6 +372,7 @@ impl ConnectionPermit {
         if is_allowed {
             address_limits.opened(network, self.carrier);
             self.is_unauthenticated.store(true, Ordering::Relaxed);
+            self.slot_taken.notify_waiters();
         }
         is_allowed
     }
@@ -374,7 +387,10 @@ impl ConnectionPermit {
         if self.is_unauthenticated.swap(is_unauthenticated, Ordering::Relaxed) != is_unauthenticated
         {
             match is_unauthenticated {
-                true => address_limits.opened(network, self.carrier),
+                true => {
+                    address_limits.opened(network, self.carrier);
+                    self.slot_taken.notify_waiters();
+                }
                 false => address_limits.mark_authenticated(network, self.carrier),
             }
         }
@@ -504,13 +520,13 @@ mod tests {
         let limits = EndpointLimits { files_max: 4_000, ..EndpointLimits::default() };
         let limits = Arc::new(ConnectionLimits::new(limits));
         let (address, mut open) = ("10.0.0.1:1".parse().unwrap(), Vec::new());
-        while let Some(queued) = limits.enqueue(address, || false) {
+        while let Some(queued) = limits.enqueue(address, |_, _| false) {
             let permit = queued.admitted().await;
             permit.give_up_login_slot(|_| Some(()));
             open.push(permit);
         }
         assert_eq!(open.len(), 255 + (4_000 - 255) / 2);
-        assert!(limits.enqueue(address, || true).is_some());
+        assert!(limits.enqueue(address, |_, _| true).is_some());
         assert!(!open.iter().any(ConnectionPermit::has_last_login_slot));
         open.iter().for_each(ConnectionPermit::take_login_slot_back);
         assert!(open.iter().all(ConnectionPermit::has_last_login_slot));
@@ -522,7 +538,7 @@ mod tests {
         let (here, there) = ("10.0.0.1:1".parse().unwrap(), "10.0.0.2:1".parse().unwrap());
         let open: Vec<_> = std::iter::from_fn(|| limits.tcp_permit(here)).collect();
         assert_eq!(open.len(), 512);
-        let mut admitted = Box::pin(limits.enqueue(here, || false).unwrap().admitted());
+        let mut admitted = Box::pin(limits.enqueue(here, |_, _| false).unwrap().admitted());
         assert!(tokio::time::timeout(Duration::from_secs(9), &mut admitted).await.is_err());
         assert!(limits.tcp_permit(there).is_some());
         open[0].authenticated();
@@ -586,7 +602,8 @@ mod tests {
         let address = "10.0.0.1:1".parse().unwrap();
         let direct = || limits.tcp_permit(address).filter(|_| !limits.is_half_full(address));
         let _direct: Vec<_> = std::iter::from_fn(direct).collect();
-        let _queued: Vec<_> = std::iter::from_fn(|| limits.enqueue(address, || false)).collect();
+        let _queued: Vec<_> =
+            std::iter::from_fn(|| limits.enqueue(address, |_, _| false)).collect();
         let others: Vec<_> = std::iter::from_fn(|| limits.proxy_permit()).collect();
         assert_eq!((others.len(), limits.files.free()), (17, 0));
         assert!(limits.permit(address).is_some(), "QUIC needs no file");
@@ -599,7 +616,8 @@ mod tests {
             let limits = Arc::new(ConnectionLimits::new(limits));
             let address = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
             let queue = |host| {
-                std::iter::from_fn(|| limits.enqueue(address(host), || false)).collect::<Vec<_>>()
+                std::iter::from_fn(|| limits.enqueue(address(host), |_, _| false))
+                    .collect::<Vec<_>>()
             };
             let queued: Vec<_> = (1..100).map(queue).collect();
             let lengths: Vec<_> = queued.iter().map(Vec::len).collect();

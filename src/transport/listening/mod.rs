@@ -259,12 +259,12 @@ impl Endpoint {
     }
 
     /// Lets a connection over TCP wait for its permit. `None`: the node is full, or too many connections wait and `make_room` has
-    /// not closed one of them.
+    /// not closed one of them. It gets the network, and the number of its waiting connections.
     #[must_use]
     pub fn enqueue(
         &self,
         remote: SocketAddr,
-        make_room: impl FnOnce() -> bool,
+        make_room: impl FnOnce(IpAddr, usize) -> bool,
     ) -> Option<QueuedConnection> {
         self.connection_limits.enqueue(remote, make_room)
     }

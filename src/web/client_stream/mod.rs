@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
@@ -51,7 +51,8 @@ pub(super) struct ClientConnection {
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
     is_http2: AtomicBool,
-    first_request: SetOnce<()>,
+    /// Each request that the node works on holds a clone.
+    at_work: Arc<()>,
     /// Counts it for the principal of its first request.
     slot: OnceLock<ConnectionSlot>,
     /// The session of its latest request that had one.
@@ -77,7 +78,7 @@ impl ClientConnection {
             request_line: Arc::new(Semaphore::new(request_memory::LINE_BYTES)),
             reads_last: AtomicBool::new(false),
             is_http2: AtomicBool::new(false),
-            first_request: SetOnce::new(),
+            at_work: Arc::default(),
             slot: OnceLock::new(),
             session: Mutex::default(),
             gives_way: Arc::default(),
@@ -123,12 +124,16 @@ impl ClientConnection {
     /// until the next request: the answer may wait in the socket long after its last part was written.
     pub(super) fn begin_request(&self, reads_last: bool) {
         self.reads_last.store(reads_last, Ordering::Relaxed);
-        let _is_further = self.first_request.set(());
     }
 
-    /// Completes when the head of the first request has arrived.
-    pub(super) async fn first_request(&self) {
-        self.first_request.wait().await;
+    /// Counts a request that the node works on, until the result is dropped.
+    pub(super) fn begin_work(&self) -> Arc<()> {
+        Arc::clone(&self.at_work)
+    }
+
+    /// Whether the node works on no request, so that only the client can move the connection on.
+    pub(super) fn awaits_client(&self) -> bool {
+        Arc::strong_count(&self.at_work) == 1
     }
 
     /// What counts the connection towards the limits, for a front that puts another one on it.

@@ -139,7 +139,9 @@ async fn login_body(
 ) -> Result<Bytes, Problem> {
     let reading =
         pin!(whole(Upload::default(), gateway.limits.head_timeout, body, LOG_IN_BYTES_MAX));
-    let body = gateway.await_client(Some(&connection.permit()), reading).await?;
+    let permit = connection.permit();
+    let body = gateway.await_client(Some(&permit), reading).await?;
+    permit.take_login_slot_back();
     body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))
 }
 

@@ -23,8 +23,9 @@ GUESSES = 1_500
 CLONES, CLONES_S = 600, 8
 POLLERS, POLL_S = 600, 2
 STALLED, ESTABLISHED = 1_000, 1
-# They are more than the logins in progress of one address.
-STALE = 400
+# They are more than the login slots of one address.
+STALE = 1_000
+OTHER_HASH = f"$argon2id$v=19$m=19456,t=2,p=1${'A' * 22}${'A' * 43}"
 STALLED_BEGINNINGS = [
     ("mqtt_listen", b"\x10\x20"),
     ("web_listen", b"GET /v1/topics/news HTTP/1.1\r\n"),
@@ -118,8 +119,7 @@ async def password_flood(kind: type[Client], cluster: Cluster) -> None:
 async def stale_passwords(cluster: Cluster) -> None:
     """Only a check shows that the first password of an existing principal is wrong."""
     devices: list[Client] = [Mqtt(cluster, f"device{number}") for number in range(STALE)]
-    for first in range(0, STALE, 50):
-        cluster.apply("\n".join(f'add principal "{it.name}" "changed" ["USER"]' for it in devices[first : first + 50]))
+    cluster.apply("\n".join(f'add principal "{it.name}" hash "{OTHER_HASH}" ["USER"]' for it in devices))
     await check_password_neighbours(cluster, devices)
 
 
@@ -213,7 +213,20 @@ async def stalled_logins_at_limit(cluster: Cluster) -> None:
         await asyncio.sleep(1)
 
 
+async def silent_after_refusal(cluster: Cluster) -> None:
+    """An HTTP/2 connection outlasts the refusal of its request for as long as its client does not answer."""
+    restart_with_tls(cluster)
+    cluster.secret("ann")
+    with ExitStack() as crowd:
+        async with asyncio.timeout(50):
+            for _ in range(POLLERS):
+                _, writer = await send_requests(cluster, "/v1/topics/news", ["none"], WIDE_WINDOW)
+                crowd.callback(writer.close)
+            await crowd.enter_context(closing(Mqtt(cluster, "ann"))).log_in()
+
+
 CHECKS: Checks = {
+    "silent_after_refusal": (silent_after_refusal, {}),
     "stalled_logins": (stalled_logins, {}),
     "stalled_logins_at_limit": (stalled_logins_at_limit, {}),
     "stale_passwords": (stale_passwords, {}),

@@ -16,14 +16,15 @@ const RETRY: u8 = 0xb0;
 
 /// Passes everything to the node, but back only the packets that validate the address.
 async fn relay_without_answers(front: UdpSocket, node: &Node) {
-    let (mut packet, mut client) = (vec![0; 65_536], None);
+    let (mut buffer, mut client) = (vec![0; 65_536], None);
     loop {
-        let (length, sender) = front.recv_from(&mut packet).await.unwrap();
+        let (length, sender) = front.recv_from(&mut buffer).await.unwrap();
+        let packet = buffer.get(..length).unwrap();
         if sender != node.address() {
             client = Some(sender);
-            front.send_to(&packet[..length], node.address()).await.unwrap();
-        } else if packet[0] & RETRY == RETRY {
-            front.send_to(&packet[..length], client.unwrap()).await.unwrap();
+            front.send_to(packet, node.address()).await.unwrap();
+        } else if packet.first().is_some_and(|first| first & RETRY == RETRY) {
+            front.send_to(packet, client.unwrap()).await.unwrap();
         }
     }
 }

@@ -535,13 +535,13 @@ mod tests {
         let results = behind(false, &logins).await;
         assert_eq!([results[0].0, results[2].0], [Verdict::Wrong; 2]);
         assert!(results[0].1 > 50 && results[2].1 > 50, "{results:?}");
-        assert!(matches!(results[1], (Verdict::Right, ..5)), "{results:?}");
+        assert!(matches!(results[1], (Verdict::Right, ..6)), "{results:?}");
     }
 
     #[tokio::test]
     async fn a_right_password_passes_the_wrong_passwords_of_existing_principals() {
         let results = behind(true, &[("bob", "right", true)]).await;
-        assert!(matches!(results[0], (Verdict::Right, ..20)), "{results:?}");
+        assert!(matches!(results[0], (Verdict::Right, ..50)), "{results:?}");
     }
 
     #[tokio::test]
@@ -580,11 +580,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_guesser_gets_few_early_checks_unless_its_passwords_are_long() {
-        for (length, typos, is_early) in [(9, 2, true), (9, 3, false), (UNGUESSABLE_BYTES, 5, true)]
+        for (length, typos, is_early) in [(9, 2, true), (9, 6, false), (UNGUESSABLE_BYTES, 6, true)]
         {
             let passwords: Vec<_> = (0..=typos).map(|it| format!("{it:0length$}")).collect();
-            let logins: Vec<_> = passwords.iter().map(|it| ("ann", it.as_str(), true)).collect();
-            let (verdict, hashes) = behind_with(&passwords[0], false, &logins).await[0];
+            // The right password is neither the oldest nor the newest one.
+            let mut logins: Vec<_> =
+                passwords[1..].iter().map(|it| ("ann", it.as_str(), true)).collect();
+            logins.insert(typos / 2, ("ann", &passwords[0], true));
+            let (verdict, hashes) = behind_with(&passwords[0], false, &logins).await[typos / 2];
             assert_eq!((verdict, hashes < 50), (Verdict::Right, is_early), "{length} {typos}");
         }
     }

@@ -4,8 +4,8 @@
 //! neighbour's password. Only a right password leaves its queue early. A wrong one is checked again in its own turn, so the
 //! time of a refusal still says nothing about the name.
 //!
-//! The newest password comes first, because the turns reach the oldest ones anyway. A client that arrives behind a flood thus does
-//! not wait for it.
+//! A check takes either the newest or the oldest password, so a client waits for no flood that has arrived only before it,
+//! or only after it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ const SPENT_TIME: Duration = Duration::from_secs(60);
 /// in [`SPENT_TIME`].
 const PROVEN_SPENT_MAX: usize = 1_024;
 
-/// A network, and the place of a password among its waiting ones. The highest place is checked first.
+/// A network, and the place of a password among its waiting ones.
 type Place = (Option<IpAddr>, Stage, u64);
 
 /// How far a login has come. It offers its password again at each stage, and must not pass for a new arrival then.
@@ -97,18 +97,23 @@ impl EarlyChecks {
         }
     }
 
-    /// Takes the network's newest password that may have an early check.
+    /// Takes the network's next password that may have an early check.
     pub(in crate::session::credentials) fn take(
         &self,
         network: Option<IpAddr>,
         now: Instant,
     ) -> Option<Candidate> {
         let mut state = self.lock_at(now);
+        let of = |stage| (network, stage, 0)..=(network, stage, u64::MAX);
+        // Networks that take turns would each see only one side of a strict alternation.
+        let is_newest = quorate_runtime::entropy::number().is_ok_and(|it| it % 2 == 0);
         loop {
-            let (&place, _) = state
-                .waiting
-                .range((network, Stage::Later, 0)..=(network, Stage::Arrived, u64::MAX))
-                .next_back()?;
+            let stages = [Stage::Arrived, Stage::Repeated, Stage::Later];
+            let mut places = stages.iter().map(|it| state.waiting.range(of(*it)).map(|it| *it.0));
+            let place = match is_newest {
+                true => places.find_map(|mut it| it.next_back()),
+                false => places.filter_map(|mut it| it.next()).min_by_key(|it| it.2),
+            }?;
             let candidate = state.waiting.remove(&place)?;
             if !state.is_spent(candidate.guesser) || !is_guessable(&candidate.password) {
                 state.count(candidate.guesser);
