@@ -6,11 +6,11 @@
 
 use std::future::pending;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ring::hmac;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
 use crate::session::credentials::guesses::{Guess, Guesses, Tag, Tried};
@@ -34,6 +34,8 @@ const REMEMBERED: Quota = Quota { count: 10, per_s: 1 };
 const GUESSING: f64 = 1.5;
 /// From this excess of wrong passwords on, the checks of a network count as a flood. Twice as much is remembered.
 const FLOOD_EXCESS: u8 = 8;
+/// A flood has an additional early check in one of so many turns. That check delays all other passwords of its network.
+const FLOOD_TURNS_PER_EARLY_CHECK: u8 = 4;
 /// The passwords of refused logins that wait for an early check, and their longest wait.
 const RETRIES_MAX: usize = 256;
 const RETRY_TIME: Duration = Duration::from_secs(5);
@@ -45,6 +47,14 @@ pub(crate) struct Login<'a> {
     pub(crate) network: Option<IpAddr>,
     pub(crate) principal: &'a str,
     pub(crate) password: &'a str,
+}
+
+/// The latest checks of a network whose passwords wait.
+#[derive(Debug, Default)]
+struct Backlog {
+    /// How many more of them were wrong than right.
+    wrong_excess: u8,
+    flood_turns: u8,
 }
 
 /// The gate before the checker.
@@ -62,8 +72,7 @@ pub(crate) struct PasswordGate {
     proxied: NetworkQueues,
     /// The turn of the networks that guess.
     shared_turn: tokio::sync::Mutex<()>,
-    /// How many more of the latest checks were wrong than right, for the networks whose passwords wait.
-    wrong_excess: Mutex<HashMap<IpAddr, u8>>,
+    backlogs: Mutex<HashMap<IpAddr, Backlog>>,
     early: EarlyChecks,
     retries: Arc<Semaphore>,
 }
@@ -85,7 +94,7 @@ impl PasswordGate {
             queues: NetworkQueues::new(NETWORK_CHECKS_MAX).with_turns(turns),
             proxied: NetworkQueues::new(WAITING_MAX).with_turns(turns),
             shared_turn: tokio::sync::Mutex::new(()),
-            wrong_excess: Mutex::default(),
+            backlogs: Mutex::default(),
             early: EarlyChecks::default(),
             retries: Arc::new(Semaphore::new(RETRIES_MAX)),
         })
@@ -121,12 +130,11 @@ impl PasswordGate {
             stored.filter(|it| !self.passwords.has_proof(it)),
         );
         let (stored, password) = (stored.map(str::to_owned), password.to_owned());
-        let waits = Arc::new(());
-        let caller = Arc::downgrade(&waits);
+        let (caller, _waits) = oneshot::channel();
         let check = async move {
             let stored = stored.as_deref();
             let verdict =
-                gate.check_in_turn(&threads, network, guess, stored, &password, &caller).await;
+                gate.check_in_turn(&threads, network, guess, stored, &password, caller).await;
             network.inspect(|it| gate.record(*it, verdict));
             verdict
         };
@@ -215,19 +223,28 @@ impl PasswordGate {
     /// Whether passwords of this network wait, and most of its latest ones were wrong. An ordinary fleet is no flood.
     pub(crate) fn is_flooded(&self, network: IpAddr) -> bool {
         self.has_backlog(network)
-            && lock(&self.wrong_excess).get(&network).is_some_and(|it| *it >= FLOOD_EXCESS)
+            && lock(&self.backlogs).get(&network).is_some_and(|it| it.wrong_excess >= FLOOD_EXCESS)
+    }
+
+    /// Counts a turn of a flood, and returns whether it begins with an early check.
+    fn count_flood_turn(&self, network: IpAddr) -> bool {
+        self.is_flooded(network)
+            && lock(&self.backlogs).get_mut(&network).is_some_and(|it| {
+                it.flood_turns = (it.flood_turns + 1) % FLOOD_TURNS_PER_EARLY_CHECK;
+                it.flood_turns == 1
+            })
     }
 
     fn record(&self, network: IpAddr, verdict: Verdict) {
-        let mut excesses = lock(&self.wrong_excess);
-        let excess = excesses.entry(network).or_default();
+        let mut backlogs = lock(&self.backlogs);
+        let excess = &mut backlogs.entry(network).or_default().wrong_excess;
         match verdict {
             Verdict::Wrong => *excess = (*excess + 1).min(2 * FLOOD_EXCESS),
             Verdict::Right => *excess = excess.saturating_sub(1),
             Verdict::Busy => {}
         }
         if !self.queues.has_waiting(Some(network)) {
-            excesses.remove(&network);
+            backlogs.remove(&network);
         }
     }
 
@@ -259,10 +276,21 @@ impl PasswordGate {
         guess: Guess,
         stored: Option<&str>,
         password: &str,
-        caller: &Weak<()>,
+        mut caller: oneshot::Sender<()>,
     ) -> Verdict {
         let Some(place) = self.queues_of(network).join(network) else { return Verdict::Busy };
-        let _turn = place.turn().await;
+        // The retries of clients that have given up would otherwise fill the queue.
+        let abandoned = async {
+            caller.closed().await;
+            if !self.passwords.may_skip(stored) {
+                pending::<()>().await;
+            }
+        };
+        let _turn = tokio::select! {
+            biased;
+            turn = place.turn() => turn,
+            () = abandoned => return Verdict::Busy,
+        };
         // Another client may have shown the same password meanwhile.
         if lock(&self.guesses).is_wrong(guess) {
             return Verdict::Wrong;
@@ -272,16 +300,16 @@ impl PasswordGate {
             true => Some(self.shared_turn.lock().await),
             false => None,
         };
-        if caller.strong_count() == 0 && self.passwords.may_skip(stored) {
+        if caller.is_closed() && self.passwords.may_skip(stored) {
             return Verdict::Busy;
         }
-        // Wrong passwords of existing principals leave no turn to spare, so each turn of a flood is twice as long.
-        if !is_proven && network.is_some_and(|it| self.is_flooded(it)) {
-            self.check_nobody(supervisor, network, "").await;
+        // Wrong passwords of existing principals leave no turn to spare. The oldest password is about to have its own.
+        if !is_proven && network.is_some_and(|it| self.count_flood_turn(it)) {
+            self.check_nobody(supervisor, network, false, "").await;
         }
         let verdict = match stored {
             None if password.len() <= PASSWORD_BYTES_MAX => {
-                self.check_nobody(supervisor, network, password).await
+                self.check_nobody(supervisor, network, true, password).await
             }
             _ => self.passwords.check(supervisor, stored, password).await,
         };
@@ -303,9 +331,10 @@ impl PasswordGate {
         &self,
         supervisor: &Supervisor,
         network: Option<IpAddr>,
+        may_be_oldest: bool,
         password: &str,
     ) -> Verdict {
-        while let Some(candidate) = self.early.take(network, self.clock.now()) {
+        while let Some(candidate) = self.early.take(network, may_be_oldest, self.clock.now()) {
             if self.passwords.is_proven(&candidate.stored, &candidate.password) {
                 self.early.was_right(candidate);
                 continue;
@@ -545,6 +574,29 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn early_checks_add_at_most_a_quarter_to_the_work_of_a_flood() {
+        let results = behind(true, &[("eve", "typo", true)]).await;
+        assert!(matches!(results[0], (Verdict::Wrong, ..=64)), "{results:?}");
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_password_leaves_its_queue_before_its_turn() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let place = gate.queues.join(login(1, "", "").network).unwrap();
+        let _turn = place.turn().await;
+        let waiting = async |count| {
+            while gate.queues.waiting() != count {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            verdict = gate.check(&supervisor, login(1, "lamp", "right"), Some(&stored)) => panic!("{verdict:?}"),
+            () = waiting(2) => {}
+        }
+        tokio::time::timeout(Duration::from_secs(30), waiting(1)).await.unwrap();
+    }
+
+    #[tokio::test]
     async fn the_refusals_of_a_flood_take_equally_long_for_existing_and_unknown_names() {
         let last = async |exist| behind(exist, &[("eve", "typo", exist)]).await;
         assert_eq!(last(true).await, last(false).await);
@@ -575,7 +627,7 @@ mod tests {
         let floods = [after(&[wrong, right]), after(&[wrong, wrong, right]), after(&[right])];
         assert_eq!(floods, [false, true, false]);
         drop(waiting);
-        assert!(!after(&[wrong]) && lock(&gate.wrong_excess).is_empty());
+        assert!(!after(&[wrong]) && lock(&gate.backlogs).is_empty());
     }
 
     #[tokio::test]

@@ -97,16 +97,18 @@ impl EarlyChecks {
         }
     }
 
-    /// Takes the network's next password that may have an early check.
+    /// Takes the network's next password that may have an early check. `may_be_oldest`: its own turn may be far away even then.
     pub(in crate::session::credentials) fn take(
         &self,
         network: Option<IpAddr>,
+        may_be_oldest: bool,
         now: Instant,
     ) -> Option<Candidate> {
         let mut state = self.lock_at(now);
         let of = |stage| (network, stage, 0)..=(network, stage, u64::MAX);
         // Networks that take turns would each see only one side of a strict alternation.
-        let is_newest = quorate_runtime::entropy::number().is_ok_and(|it| it % 2 == 0);
+        let is_newest =
+            !may_be_oldest || quorate_runtime::entropy::number().is_ok_and(|it| it % 2 == 0);
         loop {
             let stages = [Stage::Arrived, Stage::Repeated, Stage::Later];
             let mut places = stages.iter().map(|it| state.waiting.range(of(*it)).map(|it| *it.0));
@@ -115,7 +117,13 @@ impl EarlyChecks {
                 false => places.filter_map(|mut it| it.next()).min_by_key(|it| it.2),
             }?;
             let candidate = state.waiting.remove(&place)?;
-            if !state.is_spent(candidate.guesser) || !is_guessable(&candidate.password) {
+            if is_newest
+                && place.1 == Stage::Arrived
+                && state.spent.contains_key(&candidate.guesser)
+            {
+                // It would otherwise come before the passwords that its guesser has offered since the failure.
+                state.waiting.insert((network, Stage::Repeated, place.2), candidate);
+            } else if !state.is_spent(candidate.guesser) || !is_guessable(&candidate.password) {
                 state.count(candidate.guesser);
                 return Some(candidate);
             }
@@ -181,6 +189,34 @@ impl State {
 
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        self.0.lock().waiting.remove(&self.1);
+        let (mut state, (network, stage, number)) = (self.0.lock(), self.1);
+        for stage in [stage, Stage::Repeated] {
+            state.waiting.remove(&(network, stage, number));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use quorate_runtime::clock::Clock;
+
+    #[test]
+    fn a_password_passes_the_earlier_ones_of_its_principal_after_a_failure() {
+        let (checks, now) = (EarlyChecks::default(), Clock::system().now());
+        let (wrong, right) = ("w".repeat(64), "r".repeat(64));
+        let offer = |password| {
+            let mut offer = Box::pin(checks.offer(None, Stage::Arrived, [1; 16], "hash", password));
+            assert_eq!(offer.as_mut().now_or_never(), None);
+            offer
+        };
+        let flood: Vec<_> = (0..200).map(|_| offer(&wrong)).collect();
+        assert!(checks.take(None, false, now).is_some());
+        let _newest = offer(&right);
+        assert!(checks.take(None, false, now).is_some_and(|it| it.password == right));
+        drop(flood);
+        assert!(checks.lock().waiting.is_empty());
     }
 }
