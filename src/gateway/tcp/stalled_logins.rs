@@ -71,7 +71,7 @@ impl StalledLogins {
     }
 
     /// Removes the login that has to leave for a new one from `network`, which has so many `waiting` connections. Another address
-    /// gives way only if it has more stalled logins than that.
+    /// gives way only if it has more stalled logins than that. A small fleet gives way to no other crowd.
     pub(super) fn take_victim(
         &self,
         room: Room,
@@ -79,6 +79,7 @@ impl StalledLogins {
         waiting: usize,
         now: Instant,
     ) -> Option<SocketAccount> {
+        let waiting = if waiting > KEPT_MIN { waiting.max(KEPT_MAX) } else { waiting };
         let mut state = self.lock();
         let addresses = (state.by_address.iter_mut())
             .filter(|(it, logins)| it.0 == room && (it.1 == network || logins.len() > waiting));
@@ -145,6 +146,14 @@ mod tests {
         assert_eq!([victims(&other), victims(&flood)], [vec![], vec![512, 513, 514]]);
         drop((other, flood));
         assert!(logins.lock().by_address.is_empty());
+    }
+
+    #[test]
+    fn a_small_fleet_gives_way_to_single_clients_but_not_to_smaller_floods() {
+        let (logins, start) = (StalledLogins::default(), Clock::system().now());
+        let (_fleet, now) = (stall(&logins, 1, 400, start), start + Duration::from_secs(9));
+        let finds_victim = |waiting| logins.take_victim(Room::File, NEW, waiting, now).is_some();
+        assert_eq!([130, 0].map(finds_victim), [false, true]);
     }
 
     #[test]

@@ -21,6 +21,8 @@ use quorate_runtime::rate_limit::{NetworkQueues, QueuePlace};
 
 /// An address with at most so many waiting TCP connections may use the reserve of the queues.
 const FEW_QUEUED: u64 = 512;
+/// So many logins without a slot count as one waiting connection. New connections can replace them, so they may take more room.
+const SLOTLESS_PER_QUEUED: usize = 3;
 /// The unauthenticated connections from which on QUIC clients wait while the memory is full.
 const FEW_UNAUTHENTICATED: usize = 256;
 
@@ -74,6 +76,8 @@ pub(crate) struct ConnectionLimits {
     pub(super) half_open: AtomicUsize,
     address_limits: Mutex<AddressLimits>,
     queues: NetworkQueues,
+    /// The logins in `queues` that have given up their slots.
+    slotless: NetworkQueues,
     pub(super) clock: Clock,
     /// Set on a port for clients.
     pub(super) verifier: Option<Arc<ClientVerifier>>,
@@ -93,6 +97,7 @@ impl ConnectionLimits {
             half_open: AtomicUsize::new(0),
             address_limits: Mutex::new(AddressLimits::new(limits.unauthenticated_per_address_max)),
             queues: NetworkQueues::new(usize::MAX),
+            slotless: NetworkQueues::new(usize::MAX),
             limits,
             clock: Clock::system(),
             verifier: None,
@@ -182,8 +187,10 @@ impl ConnectionLimits {
     fn may_queue(&self, network: Option<IpAddr>) -> bool {
         let open = self.connections.load(Ordering::Relaxed);
         let free = self.limits.connections_max.saturating_sub(open).min(self.files.free());
-        let [total, own] =
-            [self.queues.waiting(), self.queues.waiting_of(network)].map(|it| it as u64);
+        let slotless = self.slotless.waiting();
+        let total = (self.queues.waiting().saturating_sub(slotless)
+            + slotless / SLOTLESS_PER_QUEUED) as u64;
+        let own = self.queues.waiting_of(network) as u64;
         let room = total.saturating_add(free as u64);
         FairShare::new(room / 2, room / 2)
             .with_unit(FEW_QUEUED)
@@ -254,7 +261,7 @@ pub struct ConnectionPermit {
     socket: SocketAccount,
 }
 
-type Cover = (QueuePlace, Box<dyn Any + Send>);
+type Cover = ([QueuePlace; 2], Box<dyn Any + Send>);
 
 impl ConnectionPermit {
     /// The layer above has authenticated the connection.
@@ -301,8 +308,9 @@ impl ConnectionPermit {
         if let Some(network) = self.crowded_network().filter(has_room)
             && let Some(taken) = take_cover(network)
             && let Some(place) = limits.queues.join(Some(network))
+            && let Some(slotless) = limits.slotless.join(Some(network))
         {
-            *cover = Some((place, Box::new(taken)));
+            *cover = Some(([place, slotless], Box::new(taken)));
             self.count_as(false);
         }
     }
@@ -525,7 +533,7 @@ mod tests {
             permit.give_up_login_slot(|_| Some(()));
             open.push(permit);
         }
-        assert_eq!(open.len(), 255 + (4_000 - 255) / 2);
+        assert_eq!(open.len(), 255 + (4_000 - 255) * 3 / 4);
         assert!(limits.enqueue(address, |_, _| true).is_some());
         assert!(!open.iter().any(ConnectionPermit::has_last_login_slot));
         open.iter().for_each(ConnectionPermit::take_login_slot_back);
