@@ -422,6 +422,9 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
         tokio::select! {
             never = &mut making_way => match never {},
             ended = connection.as_mut() => {
+                if ended.as_ref().is_err_and(hyper::Error::is_timeout) && client.awaits_first_request() {
+                    metrics::handshake_failed(EDGE);
+                }
                 // A request that could not be read. Other errors are the network's.
                 if let Err(error) = ended
                     && error.is_parse()

@@ -51,6 +51,7 @@ pub(super) struct ClientConnection {
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
     is_http2: AtomicBool,
+    has_had_request: AtomicBool,
     /// Each request that the node works on holds a clone.
     at_work: Arc<()>,
     /// Counts it for the principal of its first request.
@@ -78,6 +79,7 @@ impl ClientConnection {
             request_line: Arc::new(Semaphore::new(request_memory::LINE_BYTES)),
             reads_last: AtomicBool::new(false),
             is_http2: AtomicBool::new(false),
+            has_had_request: AtomicBool::new(false),
             at_work: Arc::default(),
             slot: OnceLock::new(),
             session: Mutex::default(),
@@ -124,6 +126,12 @@ impl ClientConnection {
     /// until the next request: the answer may wait in the socket long after its last part was written.
     pub(super) fn begin_request(&self, reads_last: bool) {
         self.reads_last.store(reads_last, Ordering::Relaxed);
+        self.has_had_request.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a timeout is a fault of the client, rather than the end of an idle connection.
+    pub(super) fn awaits_first_request(&self) -> bool {
+        !self.has_had_request.load(Ordering::Relaxed)
     }
 
     /// Counts a request that the node works on, until the result is dropped.

@@ -89,6 +89,7 @@ async fn a_head_that_does_not_end_ends_the_connection() {
     refused.rises_by(1.0).await;
 
     // Byte by byte, none of which gives it more time.
+    let timed_out = Counter::of("quorate_handshakes_failed_total", "edge=\"client\"");
     let (mut reader, mut writer) = TcpStream::connect(address).await.unwrap().into_split();
     writer.write_all(b"GET /").await.unwrap();
     let trickling = async {
@@ -101,6 +102,7 @@ async fn a_head_that_does_not_end_ends_the_connection() {
         answered = answer(&mut reader) => assert_eq!(answered, ""),
         () = trickling => unreachable!("it waits for the end"),
     }
+    timed_out.rises_by(1.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
