@@ -1,8 +1,8 @@
 //! Chooses the stalled login that has to leave when a new one finds no room. Pure: the caller passes `now`.
 //!
 //! The clients of an address cannot be distinguished before their login, except by their progress. The victim therefore comes
-//! from the address with the most stalled logins, and has stalled for long. The very oldest ones stay, so that a slow fleet
-//! whose retries displace each other still makes progress.
+//! from the address with the greatest product of stalled logins and their age: a slow fleet finishes its logins, and a flood
+//! does not. The very oldest ones stay, so that a slow fleet whose retries displace each other still makes progress.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,6 +16,10 @@ use quorate_runtime::memory::SocketAccount;
 /// The oldest quarter of an address's stalled logins stays, within these bounds.
 const KEPT_MIN: usize = 32;
 const KEPT_MAX: usize = 512;
+/// So many of an address's oldest logins do not count for its age, because a fleet has some dead devices too.
+const OUTLIERS: usize = 8;
+
+type Logins = BTreeMap<u64, (Instant, SocketAccount)>;
 
 /// What a login holds, and a new one can take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +47,7 @@ pub(crate) struct StalledLogins(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     /// No address is empty, and the numbers of its logins rise with time.
-    by_address: BTreeMap<(Room, IpAddr), BTreeMap<u64, (Instant, SocketAccount)>>,
+    by_address: BTreeMap<(Room, IpAddr), Logins>,
     added: u64,
 }
 
@@ -70,8 +74,7 @@ impl StalledLogins {
         Stall { logins: self.clone(), address, number }
     }
 
-    /// Removes the login that has to leave for a new one from `network`, which has so many `waiting` connections. Another address
-    /// gives way only if it has more stalled logins than that. A small fleet gives way to no other crowd.
+    /// Removes the login that has to leave for a new one from `network`, which has so many `waiting` connections.
     pub(super) fn take_victim(
         &self,
         room: Room,
@@ -79,11 +82,19 @@ impl StalledLogins {
         waiting: usize,
         now: Instant,
     ) -> Option<SocketAccount> {
-        let waiting = if waiting > KEPT_MIN { waiting.max(KEPT_MAX) } else { waiting };
         let mut state = self.lock();
-        let addresses = (state.by_address.iter_mut())
-            .filter(|(it, logins)| it.0 == room && (it.1 == network || logins.len() > waiting));
-        let (_, logins) = addresses.max_by_key(|(_, logins)| logins.len())?;
+        let weight = |count: usize, logins: Option<&Logins>| {
+            let old = logins.and_then(|it| it.values().nth(OUTLIERS));
+            let age = old.map(|it| now.saturating_duration_since(it.0)).unwrap_or_default();
+            count as u128 * age.max(room.grace()).as_millis()
+        };
+        let own = weight(waiting, state.by_address.get(&(room, network)));
+        let (_, logins) = (state.by_address.iter_mut())
+            .filter(|(it, logins)| it.0 == room && logins.len() > KEPT_MIN)
+            .map(|(it, logins)| (it.1, weight(logins.len(), Some(logins)), logins))
+            .filter(|(address, weight, _)| *address == network || *weight > own)
+            .map(|(_, weight, logins)| (weight, logins))
+            .max_by_key(|(weight, _)| *weight)?;
         let kept = (logins.len() / 4).clamp(KEPT_MIN, KEPT_MAX);
         let (&number, _) = logins.iter().nth(kept).filter(|(_, it)| now >= it.0 + room.grace())?;
         logins.remove(&number).map(|(_, socket)| socket)
@@ -137,7 +148,7 @@ mod tests {
         let now = start + Duration::from_secs(9);
         assert!(logins.take_victim(Room::Memory, NEW, 0, now).is_none());
         assert!(
-            logins.take_victim(Room::File, NEW, 5_000, now).is_none(),
+            logins.take_victim(Room::File, NEW, 5_000, start + Room::File.grace()).is_none(),
             "a larger flood has displaced them"
         );
         for _ in 0..3 {
@@ -149,11 +160,15 @@ mod tests {
     }
 
     #[test]
-    fn a_small_fleet_gives_way_to_single_clients_but_not_to_smaller_floods() {
+    fn a_slow_fleet_outlasts_smaller_crowds_that_never_finish() {
         let (logins, start) = (StalledLogins::default(), Clock::system().now());
-        let (_fleet, now) = (stall(&logins, 1, 400, start), start + Duration::from_secs(9));
-        let finds_victim = |waiting| logins.take_victim(Room::File, NEW, waiting, now).is_some();
-        assert_eq!([130, 0].map(finds_victim), [false, true]);
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let (flood, fleet) = (stall(&logins, 1, 150, start), stall(&logins, 2, 400, at(7)));
+        for (host, waiting) in [(1, 150), (2, 400), (3, 0)] {
+            let victim = logins.take_victim(Room::File, [10, 0, 0, host].into(), waiting, at(9));
+            victim.unwrap().set_refused(true);
+        }
+        assert_eq!([victims(&flood).len(), victims(&fleet).len()], [3, 0]);
     }
 
     #[test]
