@@ -9,6 +9,8 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::stalled_logins::{Room, Stall};
 use crate::context::GatewayContext;
 use crate::context::set_aside::SetAside;
@@ -45,17 +47,20 @@ impl GatewayContext {
     ) -> Infallible {
         loop {
             permit.await_login_slot().await;
+            let mut since = self.clock.now();
             self.give_client_time(permit).await;
             let mut with_slot = None;
             let attempt = || {
                 if awaits_client() {
-                    permit.give_up_login_slot(|network| self.stalled_cover(permit, network));
+                    permit.give_up_login_slot(|network| self.stalled_cover(permit, network, since));
+                } else {
+                    since = self.clock.now();
                 }
                 // Without memory for a cover, a QUIC login can make way only by leaving.
                 if !permit.is_tcp()
                     && let Some(network) = permit.network().filter(|_| permit.has_last_login_slot())
                 {
-                    with_slot.get_or_insert_with(|| self.stall(permit, network));
+                    with_slot.get_or_insert_with(|| self.stall(permit, network, self.clock.now()));
                     self.displace(Room::Memory, network, 0);
                 }
             };
@@ -125,7 +130,9 @@ impl GatewayContext {
         if let Some(permit) = permit {
             permit.socket().set_refused(true);
             permit.take_login_slot_back();
-            permit.give_up_login_slot(|network| self.stalled_cover(permit, network));
+            permit.give_up_login_slot(|network| {
+                self.stalled_cover(permit, network, self.clock.now())
+            });
         }
     }
 
@@ -146,13 +153,14 @@ impl GatewayContext {
         &self,
         permit: &ConnectionPermit,
         network: IpAddr,
+        since: Instant,
     ) -> Option<(Option<SetAside>, Stall)> {
-        Some((self.cover(permit, network)?, self.stall(permit, network)))
+        Some((self.cover(permit, network)?, self.stall(permit, network, since)))
     }
 
-    fn stall(&self, permit: &ConnectionPermit, network: IpAddr) -> Stall {
+    fn stall(&self, permit: &ConnectionPermit, network: IpAddr, since: Instant) -> Stall {
         let room = if permit.is_tcp() { Room::File } else { Room::Memory };
-        self.stalled_logins.add(room, network, permit.socket(), self.clock.now())
+        self.stalled_logins.add(room, network, permit.socket(), since)
     }
 
     /// What counts the memory of a login without a slot; `None` if there is no room.

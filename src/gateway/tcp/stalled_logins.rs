@@ -19,7 +19,8 @@ const KEPT_MAX: usize = 512;
 /// So many of an address's oldest logins do not count for its age, because a fleet has some dead devices too.
 const OUTLIERS: usize = 8;
 
-type Logins = BTreeMap<u64, (Instant, SocketAccount)>;
+/// By the beginning of their wait, and a number that makes the key unique.
+type Logins = BTreeMap<(Instant, u64), SocketAccount>;
 
 /// What a login holds, and a new one can take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +47,7 @@ pub(crate) struct StalledLogins(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// No address is empty, and the numbers of its logins rise with time.
+    /// No address is empty.
     by_address: BTreeMap<(Room, IpAddr), Logins>,
     added: u64,
 }
@@ -56,7 +57,7 @@ struct State {
 pub(super) struct Stall {
     logins: StalledLogins,
     address: (Room, IpAddr),
-    number: u64,
+    key: (Instant, u64),
 }
 
 impl StalledLogins {
@@ -65,13 +66,13 @@ impl StalledLogins {
         room: Room,
         network: IpAddr,
         socket: &SocketAccount,
-        now: Instant,
+        since: Instant,
     ) -> Stall {
         let mut state = self.lock();
         state.added += 1;
-        let (address, number) = ((room, network), state.added);
-        state.by_address.entry(address).or_default().insert(number, (now, socket.clone()));
-        Stall { logins: self.clone(), address, number }
+        let (address, key) = ((room, network), (since, state.added));
+        state.by_address.entry(address).or_default().insert(key, socket.clone());
+        Stall { logins: self.clone(), address, key }
     }
 
     /// Removes the login that has to leave for a new one from `network`, which has so many `waiting` connections.
@@ -84,7 +85,7 @@ impl StalledLogins {
     ) -> Option<SocketAccount> {
         let mut state = self.lock();
         let weight = |count: usize, logins: Option<&Logins>| {
-            let old = logins.and_then(|it| it.values().nth(OUTLIERS));
+            let old = logins.and_then(|it| it.keys().nth(OUTLIERS));
             let age = old.map(|it| now.saturating_duration_since(it.0)).unwrap_or_default();
             count as u128 * age.max(room.grace()).as_millis()
         };
@@ -96,8 +97,8 @@ impl StalledLogins {
             .map(|(_, weight, logins)| (weight, logins))
             .max_by_key(|(weight, _)| *weight)?;
         let kept = (logins.len() / 4).clamp(KEPT_MIN, KEPT_MAX);
-        let (&number, _) = logins.iter().nth(kept).filter(|(_, it)| now >= it.0 + room.grace())?;
-        logins.remove(&number).map(|(_, socket)| socket)
+        let key = *logins.keys().nth(kept).filter(|it| now >= it.0 + room.grace())?;
+        logins.remove(&key)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -109,7 +110,7 @@ impl Drop for Stall {
     fn drop(&mut self) {
         let by_address = &mut self.logins.lock().by_address;
         let Some(logins) = by_address.get_mut(&self.address) else { return };
-        logins.remove(&self.number);
+        logins.remove(&self.key);
         if logins.is_empty() {
             by_address.remove(&self.address);
         }
