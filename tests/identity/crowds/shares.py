@@ -105,7 +105,9 @@ async def buffers(cluster: Cluster) -> None:
         for name in ("backend", "admin"):
             await round_trip(cluster, name, MIB)
         assert cluster.metric("transfers_waiting") > 0, "the others were served only after the crowd"
-        assert cluster.metric("buffer_bytes") <= cluster.metric("buffer_limit_bytes")
+        # The gauge is up to a second old, and can include the last upload and the 4 MiB of the newest end user.
+        assert cluster.metric("buffer_bytes") <= cluster.metric("buffer_limit_bytes") + 4 * MIB
+        cluster.until(lambda: cluster.metric("buffer_bytes") <= cluster.metric("buffer_limit_bytes"))
 
         endings = [asyncio.create_task(client.read()) for client in held]
         ended, pending = await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)
