@@ -125,7 +125,7 @@ fn the_next_steps_end_with_the_rules_and_have_the_files_that_they_need() {
     );
     assert!(broker.text("new/client.toml").contains("password_file = \"admin.password\""));
     let password = fs::metadata(broker.0.path().join("new/admin.password")).unwrap();
-    assert_eq!((password.permissions().mode() & 0o777, password.len()), (0o600, 33));
+    assert_eq!((password.permissions().mode() & 0o777, password.len()), (0o600, 65));
 }
 
 #[test]
