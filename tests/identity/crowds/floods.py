@@ -194,19 +194,19 @@ async def stalled_logins(cluster: Cluster) -> None:
 
 
 async def stalled_logins_at_limit(cluster: Cluster) -> None:
-    """The crowd has more stalled or silent connections than the node has files, and the neighbours replace some of them."""
+    """The crowd has more stalled or silent connections than the node has files, and new connections replace some of them."""
     restart_with_few_files(cluster)
     cluster.secret("ann")
     for protocol, beginning in [("mqtt_listen", b""), *STALLED_BEGINNINGS]:
         address = ("127.0.0.1", cluster.port(protocol, 0))
         before = cluster.refusals("logins")
         with ExitStack() as crowd:
-            for _ in range(FILES):
-                link = crowd.enter_context(socket.create_connection(address))
-                link.send(
-                    beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])).replace(b"PAUSE", b"")
-                )
-            await asyncio.sleep(3)
+            sent = beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])).replace(b"PAUSE", b"")
+            # The first wave leaves room when its logins give up their slots, and the second wave takes that room.
+            for _ in range(2):
+                for _ in range(FILES):
+                    crowd.enter_context(socket.create_connection(address)).send(sent)
+                await asyncio.sleep(1.5)
             for kind in (Mqtt, WebSocket):
                 await crowd.enter_context(closing(kind(cluster, "ann"))).log_in()
             assert cluster.refusals("logins") > before, f"no connection with {beginning!r} was replaced"
