@@ -44,8 +44,14 @@ impl FeatureLevel {
     pub const RECOVERY: Self = Self(8);
     /// Work queues and webhooks.
     pub const WORK_QUEUES: Self = Self(8);
+    /// The level of every local log. The host checks permissions for such a log, because it does not contain the rules.
+    pub const LOCAL: Self = Self(3);
+    /// The lowest level at which a node serves clients. It only replays the levels below, until the cluster has risen.
+    pub const SERVED: Self = Self(8);
+    /// The level of version 0.2.
+    pub const SAFE_DEFAULTS: Self = Self(9);
     /// The newest that this version can read.
-    pub const NEWEST: Self = Self::PACED_WORK;
+    pub const NEWEST: Self = Self::SAFE_DEFAULTS;
 }
 
 impl Default for FeatureLevel {
