@@ -4,7 +4,7 @@
   <parent>
     <groupId>quorate</groupId>
     <artifactId>quorate-parent</artifactId>
-    <version>0.1.2</version>
+    <version>0.2.0</version>
     <relativePath>parent</relativePath>
   </parent>
   <artifactId>quorate-client</artifactId>

@@ -2,10 +2,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::error::{RequestError, SessionEnded};
@@ -151,7 +152,7 @@ pub(super) struct Collector {
 
 impl Collector {
     fn lock(&self) -> MutexGuard<'_, Vec<Acknowledgement>> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answers.lock()
     }
 
     /// Moves all answers that have arrived to the end of `into`; returns their number.

@@ -55,9 +55,10 @@ pub mod tcp;
 mod tests;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::log::Log;
@@ -185,7 +186,7 @@ impl Gateway {
 
     /// Takes the task with which a front accepts connections, and ends it when the gateway stops listening.
     pub fn add_listener(&self, accepting: Task) {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).push(accepting);
+        self.listeners.lock().push(accepting);
     }
 
     /// Hands one client to the stream front, as a listener would. The simulated network has no TCP.
@@ -281,6 +282,6 @@ impl Gateway {
     fn stop_listening(&self) {
         self.context.shutdown.leave();
         self.endpoint.stop_listening();
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Task::abort);
+        self.listeners.lock().iter().for_each(Task::abort);
     }
 }

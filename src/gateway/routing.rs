@@ -3,8 +3,10 @@
 //! The replicated state names the handlers of a path. If there are several, this decides: one on this node before those
 //! on others, and among equals always the same one for the same sender, so that a handler may remember what it was asked.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use quorate_domain::id::{NodeId, SessionId};
 use quorate_runtime::entropy::HashMap;
@@ -68,7 +70,7 @@ impl Router {
             let turn = self.turns.get(place % TURNS)?.fetch_add(1, Ordering::Relaxed);
             return sessions().nth(turn % candidates.len());
         }
-        let mut choices = self.choices.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut choices = self.choices.lock();
         let key = (sender, Arc::clone(path));
         if let Some(known) = choices.get(&key).filter(|known| sessions().any(|one| one == **known))
         {
@@ -164,6 +166,6 @@ mod tests {
         for sender in 0..CHOICES_MAX as u64 + 10 {
             router.choose(SessionId(sender), &path, false, true, handlers(&[(10, 2), (11, 3)]));
         }
-        assert!(router.choices.lock().unwrap().len() <= CHOICES_MAX);
+        assert!(router.choices.lock().len() <= CHOICES_MAX);
     }
 }

@@ -1,10 +1,11 @@
 //! The state that all MQTT connections of a node share.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::connection::arrivals::Arrivals;
 use super::connection::flapping::Flapping;

@@ -1,9 +1,10 @@
 //! The clients that wait for this node: sessions that catch up, and logins. Its report and its metrics show them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use quorate_runtime::clock::{Clock, milliseconds};
@@ -94,7 +95,7 @@ impl WaitingClients {
     }
 
     fn lock(&self) -> MutexGuard<'_, Lists> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lists.lock()
     }
 }
 

@@ -54,9 +54,10 @@ pub async fn release_in_rounds() {
 #[cfg(feature = "server")]
 mod tests {
     use std::collections::HashMap;
-    use std::sync::Mutex;
     use std::thread::{self, Thread};
     use std::time::Duration;
+
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::supervisor::{Next, Supervisor};
@@ -66,13 +67,13 @@ mod tests {
     static RELEASED: Mutex<Vec<Thread>> = Mutex::new(Vec::new());
 
     fn record() {
-        RELEASED.lock().unwrap().push(thread::current());
+        RELEASED.lock().push(thread::current());
     }
 
     /// How often each thread of this name has released its memory.
     fn releases_of(name: &str) -> Vec<usize> {
         let mut counts = HashMap::new();
-        for thread in RELEASED.lock().unwrap().iter().filter(|it| it.name() == Some(name)) {
+        for thread in RELEASED.lock().iter().filter(|it| it.name() == Some(name)) {
             *counts.entry(thread.id()).or_insert(0) += 1;
         }
         counts.into_values().collect()
@@ -112,7 +113,7 @@ mod tests {
         let here = thread::current().id();
         release_if_due();
         release_if_due();
-        let count = |id| RELEASED.lock().unwrap().iter().filter(|it| it.id() == id).count();
+        let count = |id| RELEASED.lock().iter().filter(|it| it.id() == id).count();
         assert_eq!([count(blocking.unwrap()), count(here)], [1, 1]);
         assert!(runtime.block_on(supervisor.stop(Duration::from_secs(60))).is_empty());
     }

@@ -4,9 +4,11 @@
 //! end of a connection, would take its locks for each message.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Polls a future the first time, and then only when that future has asked for it.
 #[derive(Debug)]
@@ -91,7 +93,7 @@ impl WakeGate {
 
 impl Signal {
     fn task(&self) -> MutexGuard<'_, Waker> {
-        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+        self.task.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The certificate authorities that are trusted, which a node can replace while it runs.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 
@@ -42,14 +43,14 @@ impl Authority {
     }
 
     pub(super) fn roots(&self) -> Arc<RootCertStore> {
-        Arc::clone(&self.roots.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.roots.read())
     }
 
     /// Replaces the trusted CAs with the CAs of `other`, starting with the next handshake.
     #[cfg(feature = "server")]
     pub fn renew(&self, other: &Self) {
         let roots = other.roots();
-        *self.roots.write().unwrap_or_else(PoisonError::into_inner) = roots;
+        *self.roots.write() = roots;
     }
 }
 

@@ -5,9 +5,10 @@
 //! skipped: a peer always shows a certificate of the cluster's authority.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use quinn::crypto::rustls::QuicClientConfig;
 #[cfg(feature = "server")]
 use rustls::client::danger::ServerCertVerifier;
@@ -164,11 +165,11 @@ impl Identity {
     /// Replaces the certificate with the certificate of `other`, starting with the next handshake.
     pub fn renew(&self, other: &Self) {
         let shown = other.shown();
-        *self.shown.write().unwrap_or_else(PoisonError::into_inner) = shown;
+        *self.shown.write() = shown;
     }
 
     pub(super) fn shown(&self) -> Arc<CertifiedKey> {
-        Arc::clone(&self.shown.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.shown.read())
     }
 
     #[cfg(feature = "server")]

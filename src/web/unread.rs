@@ -4,12 +4,13 @@
 //! HTTP/2 open. So an answer ends alone there, if it holds permits or a session.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use quorate_runtime::clock::Clock;
@@ -28,7 +29,7 @@ struct Waiting(Mutex<Option<Instant>>);
 
 impl Waiting {
     fn since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Completes when a part has waited for so long.

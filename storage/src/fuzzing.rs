@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::damage::Hole;
 use crate::disk::{Disk, SimulatedDisk};
@@ -244,7 +245,7 @@ impl Modelled {
         let acknowledged = Arc::clone(&self.acknowledged);
         Box::new(move |result| {
             if result.is_ok() {
-                let mut newest = acknowledged.lock().expect("no test panics holding it");
+                let mut newest = acknowledged.lock();
                 assert!(call > *newest, "acknowledgements come in order");
                 *newest = call;
             }
@@ -372,7 +373,7 @@ impl Modelled {
     }
 
     fn take_acknowledged(&mut self) {
-        let newest = *self.acknowledged.lock().expect("no test panics holding it");
+        let newest = *self.acknowledged.lock();
         let known = self.states.iter().position(|(call, _)| *call == newest).unwrap_or(0);
         self.statistics.acknowledged += known as u64;
         self.states.drain(..known);
@@ -488,7 +489,7 @@ impl Modelled {
                 _ => false,
             });
         assert!(prefix, "found {found:#?}, expected one of {:#?}", self.states);
-        *self.acknowledged.lock().expect("no test panics holding it") = self.calls;
+        *self.acknowledged.lock() = self.calls;
         self.states = vec![(self.calls, found)];
     }
 

@@ -4,7 +4,7 @@
   <parent>
     <groupId>quorate</groupId>
     <artifactId>quorate-parent</artifactId>
-    <version>0.1.2</version>
+    <version>0.2.0</version>
     <relativePath>../../clients/java/parent</relativePath>
   </parent>
   <artifactId>client-tests</artifactId>

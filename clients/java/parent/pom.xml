@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>quorate</groupId>
   <artifactId>quorate-parent</artifactId>
-  <version>0.1.2</version>
+  <version>0.2.0</version>
   <packaging>pom</packaging>
 
   <properties>

@@ -186,7 +186,7 @@ spec:
             preStop:
               exec:
                 command: [/usr/bin/quorate, node, drain, /var/lib/quorate/node, --wait-safe, 120s]
-          image: "quorate:0.1.2"
+          image: "quorate:0.2.0"
           resources:
             requests:
               cpu: 500m

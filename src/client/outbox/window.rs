@@ -1,7 +1,6 @@
 //! Window of unanswered commands: the client's own limit or the node's, whichever is lower.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::weight;
@@ -40,7 +39,7 @@ impl Window {
     /// Adopts the limit of a new node. The largest command always fits, or it would wait for ever.
     pub(crate) fn resize(&self, in_flight_max: u32) {
         let places = self.wanted.min(in_flight_max).max(self.weight_max) as usize;
-        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut size = self.size.lock();
         let fewer = size.places.saturating_sub(places);
         let more = places.saturating_sub(size.places);
         size.places = places;
@@ -50,7 +49,7 @@ impl Window {
 
     /// Returns places to the window.
     pub(crate) fn give_back(&self, places: usize) {
-        self.add(&mut self.size.lock().unwrap_or_else(PoisonError::into_inner), places);
+        self.add(&mut self.size.lock(), places);
     }
 
     fn add(&self, size: &mut Size, places: usize) {

@@ -1,6 +1,8 @@
 //! The state with which a node checks logins and permissions.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::session::credentials::barrier::SharedBarrier;
 use crate::session::credentials::external::key_updates::KeyUpdates;

@@ -1,7 +1,8 @@
 //! A semaphore whose queue is shared among principals instead of among their requests.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use quorate_runtime::entropy::HashMap;
@@ -39,7 +40,7 @@ impl FairSemaphore {
     /// Waits for a permit. The result is always present, because no semaphore is ever closed.
     pub(crate) async fn acquire(&self, principal: &Arc<str>) -> Option<FairPermit<'_>> {
         let gate = {
-            let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut gates = self.gates.lock();
             let new = || (Arc::new(Semaphore::new(self.size)), 0);
             let (gate, requests) = gates.entry(Arc::clone(principal)).or_insert_with(new);
             *requests += 1;
@@ -62,7 +63,7 @@ impl FairSemaphore {
 
 impl Drop for Request<'_> {
     fn drop(&mut self) {
-        let mut gates = self.semaphore.gates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gates = self.semaphore.gates.lock();
         match gates.get_mut(&self.principal) {
             Some((_, requests)) if *requests > 1 => *requests -= 1,
             _ => drop(gates.remove(&self.principal)),
@@ -88,6 +89,6 @@ mod tests {
         held.pop();
         assert_eq!(first_served(), Some(1_000));
         drop((held, waiting));
-        assert!(semaphore.gates.lock().unwrap().is_empty());
+        assert!(semaphore.gates.lock().is_empty());
     }
 }

@@ -1,8 +1,8 @@
 //! The counters of one connection. Whoever reads them twice can calculate rates, so the node needs no timer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use super::shortened;
@@ -57,7 +57,7 @@ impl Activity {
     }
 
     fn refusal(&self) -> MutexGuard<'_, Option<Box<LastRefusal>>> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refusal.lock()
     }
 }
 

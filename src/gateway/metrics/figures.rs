@@ -1,9 +1,10 @@
 //! The metrics of this node. What collectors count is cached, and counted again only when somebody asks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -70,7 +71,7 @@ impl NodeFigures {
 
     /// Records the queues for which this node has a valid webhook file.
     pub fn show_webhooks(&self, queues: BTreeSet<String>) {
-        *self.counting.webhooks.lock().unwrap_or_else(PoisonError::into_inner) = queues;
+        *self.counting.webhooks.lock() = queues;
     }
 
     /// All metrics of the process, and the newest figures of all collectors, in the text format of Prometheus. To write
@@ -112,7 +113,7 @@ impl NodeFigures {
 
 impl Counting {
     fn newest(&self) -> Newest {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.newest.lock().clone()
     }
 
     /// What was counted last is recent, and of the present collectors.
@@ -135,7 +136,7 @@ impl Counting {
         let rest = clock.since(begun).saturating_mul(REST_FACTOR).max(COUNT_INTERVAL);
         let (collectors, valid_until) = (collectors_of(&view), Some(clock.now() + rest));
         let newest = Newest { readings, collectors, valid_until };
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = newest;
+        *self.newest.lock() = newest;
     }
 
     /// The newest figures of the wanted collectors, without those that have been removed or replaced since.
@@ -144,7 +145,7 @@ impl Counting {
         let is_shown =
             |collector: &Collector| present.contains(&collector.put()) && is_wanted(collector);
         let listed = queues::reads::list(&self.replication.view(), self.clock.wall_ms());
-        let webhooks = self.webhooks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let webhooks = self.webhooks.lock().clone();
         exposition(&self.newest().readings, is_shown)
             + &queues::metrics::exposition(&listed, &webhooks)
     }

@@ -4,9 +4,10 @@
 //! number.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::context::GatewayContext;
@@ -23,7 +24,7 @@ pub(crate) struct IdleWorkers(Mutex<BTreeMap<String, Weak<Claims>>>);
 
 impl IdleWorkers {
     fn line_of(&self, queue: &str) -> Arc<Claims> {
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.0.lock();
         lines.get(queue).and_then(Weak::upgrade).unwrap_or_else(|| {
             lines.retain(|_, line| line.strong_count() > 0);
             let line = Arc::default();

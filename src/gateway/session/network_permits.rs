@@ -7,8 +7,10 @@
 
 use std::hash::{BuildHasher, Hash};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::permits::counted;
 use crate::session::credentials::password_gate::UNGUESSABLE_BYTES;
@@ -94,7 +96,7 @@ impl NetworkPermits {
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 
     /// A permit for a client from this network, if there is one. `None` as network: an address that many

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustls::{CertificateError, Error, PeerIncompatible, PeerMisbehaved};
 use tokio::time::Instant;
 
@@ -99,7 +99,7 @@ impl RefusedHandshakes {
     }
 
     fn may_log(&self, network: IpAddr, now: Instant) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).admit(network, now)
+        self.0.lock().admit(network, now)
     }
 }
 

@@ -4,8 +4,9 @@
 //! keep the other users of that address out. Once any login with the same credentials has been accepted, the principal is known.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 
 use crate::context::GatewayContext;
@@ -26,7 +27,7 @@ pub(crate) struct LoginUsers(Mutex<HashMap<u64, (User, usize)>>);
 
 impl LoginUsers {
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, (User, usize)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

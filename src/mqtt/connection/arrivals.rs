@@ -4,9 +4,10 @@
 //! read afterwards looks new, although its client may have given up long ago. Clients with TLS or WebSocket cannot send CONNECT
 //! before the node has answered.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use quorate_domain::session::table::SessionTable;
@@ -58,6 +59,6 @@ impl Arrivals {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Tick>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -2,9 +2,9 @@
 //! offending connections wait, since other devices may share the address.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ impl Default for Flapping {
 impl Flapping {
     /// Whether a refusal may be logged; if so, it is counted.
     pub(crate) fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner).admit(address, now)
+        self.refusals.lock().admit(address, now)
     }
 
     /// Records a violation. Returns how long its answer waits, and a permit that is kept until the connection has ended. The
@@ -49,7 +49,7 @@ impl Flapping {
         address: IpAddr,
         now: Instant,
     ) -> Option<(Duration, SemaphorePermit<'_>)> {
-        let mut violations = self.violations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut violations = self.violations.lock();
         violations.record_at_most(address, VIOLATION_PAUSE_MAX, now);
         Some((violations.waits(address, now)?, self.violators.try_acquire().ok()?))
     }

@@ -4,9 +4,10 @@
 //! as it does with receipts that were not recorded yet.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use quorate_domain::command::{AdvanceReceipts, Command, ReceiptsAdvance};
@@ -63,6 +64,6 @@ impl Advances {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, ReceiptsAdvance>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }

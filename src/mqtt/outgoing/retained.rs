@@ -14,7 +14,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -324,7 +324,7 @@ impl Walk {
             return;
         }
         let principal = Arc::from(principal);
-        let mut turns = front.retained_turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = front.retained_turns.lock();
         turns.record_at_most(Arc::clone(&principal), RETAINED_PAUSE_MAX, now);
         (self.visits, self.paused_until) =
             (0, turns.waits(principal, now).map(|pause| now + pause));

@@ -9,9 +9,10 @@
 
 use std::collections::HashMap;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::time::Instant;
 use tracing::callsite::Identifier;
 use tracing::{Level, Metadata};
@@ -93,10 +94,9 @@ impl LogLines {
 
     /// Waits at most `patience` until all lines are written; returns whether they are.
     pub(super) fn flush(&self, patience: Duration) -> bool {
-        let waiting = self.shared.waiting();
+        let mut waiting = self.shared.waiting();
         let is_busy = |waiting: &mut Waiting| waiting.is_writing || !waiting.text.is_empty();
-        let flushed = self.shared.changed.wait_timeout_while(waiting, patience, is_busy);
-        !flushed.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+        !self.shared.changed.wait_while_for(&mut waiting, is_busy, patience).timed_out()
     }
 
     /// Waits for lines and takes them all; also logs the counts of left-out lines.
@@ -110,8 +110,7 @@ impl LogLines {
             over.iter().for_each(Place::report);
             waiting = self.shared.waiting();
             if waiting.text.is_empty() {
-                let slept = self.shared.changed.wait_timeout(waiting, TICK);
-                waiting = slept.unwrap_or_else(PoisonError::into_inner).0;
+                self.shared.changed.wait_for(&mut waiting, TICK);
             }
             if !waiting.text.is_empty() {
                 waiting.is_writing = true;
@@ -150,7 +149,7 @@ impl LogLines {
 
 impl Shared {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 
@@ -251,7 +250,7 @@ mod tests {
             if self.is_full.load(Ordering::SeqCst) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            self.text.lock().unwrap().extend_from_slice(bytes);
+            self.text.lock().extend_from_slice(bytes);
             Ok(bytes.len())
         }
 
@@ -262,7 +261,7 @@ mod tests {
 
     impl Output {
         fn text(&self) -> String {
-            String::from_utf8(self.text.lock().unwrap().clone()).unwrap()
+            String::from_utf8(self.text.lock().clone()).unwrap()
         }
     }
 

@@ -1,6 +1,8 @@
 //! The age of the oldest entry that the log retains. It shows how long a client may stay away without losing events.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use quorate_storage::{Log, RecordKind};
 
@@ -25,7 +27,7 @@ impl OldestEntry {
         let records = log.read(first..end, SEARCHED_BYTES).unwrap_or_default();
         let mut commands = records.iter().filter(|record| record.kind == RecordKind::Commands);
         let wall_ms = commands.find_map(|record| wall_time_of(&record.payload));
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = wall_ms.map(|ms| (first, ms));
+        *self.0.lock() = wall_ms.map(|ms| (first, ms));
     }
 
     /// Its age at a wall time; 0 while the log has no commands.
@@ -34,6 +36,6 @@ impl OldestEntry {
     }
 
     fn get(&self) -> Option<(u64, u64)> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }

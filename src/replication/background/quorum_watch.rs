@@ -5,12 +5,13 @@
 //! nothing). The quorum is lost when the newest sign is older than `cluster.quorum_timeout`, which slow links
 //! and disks lengthen.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -114,7 +115,7 @@ impl QuorumView {
     }
 
     fn sight(&self) -> MutexGuard<'_, Sight> {
-        self.sight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sight.lock()
     }
 }
 

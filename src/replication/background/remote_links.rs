@@ -1,7 +1,9 @@
 //! The links to remote servers that this node runs, as they report themselves.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use quorate_protocol::read::remotes::Link;
 
@@ -29,6 +31,6 @@ impl RemoteLinks {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Link>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        self.links.lock()
     }
 }

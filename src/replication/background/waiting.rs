@@ -1,8 +1,9 @@
 //! What a node is waiting for, so that no wait is silent.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use quorate_runtime::clock::Clock;
@@ -29,7 +30,7 @@ impl Waiting {
     /// What is being waited for, and for how many seconds so far.
     #[must_use]
     pub fn now(&self, clock: Clock) -> Option<(String, u64)> {
-        let wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
+        let wait = self.wait.lock();
         wait.as_ref().map(|wait| (wait.reason.clone(), clock.since(wait.since).as_secs()))
     }
 
@@ -37,7 +38,7 @@ impl Waiting {
     /// one a second.
     pub fn set(&self, clock: Clock, reason: Option<String>) {
         let now = clock.now();
-        let mut wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wait = self.wait.lock();
         let Some(reason) = reason else {
             *wait = None;
             return;
@@ -68,7 +69,7 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(3)).await;
         waiting.set(clock, Some("n3".to_owned()));
         assert_eq!(waiting.now(clock), Some(("n3".to_owned(), 3)));
-        let logged = || waiting.wait.lock().unwrap().as_ref().unwrap().logged.clone().unwrap().0;
+        let logged = || waiting.wait.lock().as_ref().unwrap().logged.clone().unwrap().0;
         assert_eq!(logged(), "n3");
         waiting.set(clock, Some("n4".to_owned()));
         assert_eq!(logged(), "n3", "not twice in a second");

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::call_links::{CallLinks, IDLE_TIME, Reply};
@@ -86,7 +87,7 @@ impl Handlers {
     pub(super) fn start(&self, mut request: Bytes) -> Option<BoxFuture<'static, Option<Bytes>>> {
         let purpose = request.try_get_u8().ok()?;
         let handler = {
-            let handlers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let handlers = self.0.read();
             Arc::clone(handlers.get(&purpose)?)
         };
         Some(handler(request))
@@ -135,7 +136,7 @@ impl Calls {
         F: Future<Output = Option<Bytes>> + Send + 'static,
     {
         let handler: Handler = Arc::new(move |question| Box::pin(handler(question)));
-        let mut handlers = self.handlers.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut handlers = self.handlers.0.write();
         handlers.insert(purpose as u8, handler);
     }
 
@@ -148,11 +149,11 @@ impl Calls {
     ) -> Option<OwnedSemaphorePermit> {
         let key = (member.0, purpose as u8, client % SHARES);
         let known = {
-            let places = self.places.read().unwrap_or_else(PoisonError::into_inner);
+            let places = self.places.read();
             places.get(&key).map(Arc::clone)
         };
         let places = known.unwrap_or_else(|| {
-            let mut places = self.places.write().unwrap_or_else(PoisonError::into_inner);
+            let mut places = self.places.write();
             Arc::clone(
                 places.entry(key).or_insert_with(|| Arc::new(Semaphore::new(purpose.places()))),
             )

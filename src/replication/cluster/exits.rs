@@ -3,8 +3,10 @@
 //! The TCP clients of such a process are disconnected at once, and arrive at the other members within milliseconds.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use quorate_domain::id::NodeId;
 use quorate_transport::Connection;
@@ -22,7 +24,7 @@ impl Exits {
     /// Completes when the process at the other end has ended. Only one of the callers for a member sends probes.
     pub(super) async fn wait(&self, node: NodeId, connection: &Connection) {
         let found = {
-            let mut members = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut members = self.0.lock();
             Arc::clone(members.entry(node).or_default())
         };
         let mut found = found.lock().await;

@@ -1,6 +1,8 @@
 //! The roster: the nodes that belong to the cluster.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use quorate_domain::id::{ClusterId, Lineage, NodeId};
 use quorate_domain::node::members::{Member, MemberRole, Members};
@@ -113,20 +115,20 @@ impl RosterView {
     }
 
     pub(crate) fn newest(&self) -> Arc<Roster> {
-        Arc::clone(&self.inner.read().unwrap_or_else(PoisonError::into_inner).newest)
+        Arc::clone(&self.inner.read().newest)
     }
 
     /// The members, if this node has applied what changed them last: only then it can say who has
     /// been removed.
     pub(crate) fn applied(&self) -> Option<Arc<Roster>> {
-        let known = self.inner.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.inner.read();
         (known.applied == known.newest.changed).then(|| Arc::clone(&known.newest))
     }
 
     /// Takes over the members that have been applied here, if they are newer. A node that is up to
     /// date takes them over in any case: what it has learned may be of a history that is lost.
     pub(crate) fn follow(&self, members: &Members, is_up_to_date: bool) {
-        let mut known = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.inner.write();
         known.applied = members.changed();
         let is_newer = members.changed() > known.newest.changed;
         if is_newer || (is_up_to_date && members.changed() != known.newest.changed) {
@@ -136,14 +138,14 @@ impl RosterView {
 
     /// Whether the members have changed since the last call.
     pub(crate) fn has_news(&self) -> bool {
-        let mut known = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.inner.write();
         let changed = known.newest.changed;
         std::mem::replace(&mut known.reported, changed) != changed
     }
 
     /// Takes over a newer roster of the same cluster, as another member has it.
     pub(crate) fn learn(&self, other: &Roster) {
-        let mut known = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.inner.write();
         if other.is_newer_than(&known.newest) {
             let lineage = known.newest.lineage;
             known.newest = Arc::new(Roster { lineage, ..other.clone() });

@@ -4,9 +4,10 @@
 //! trip would both hear yes, and then refuse each other's votes. So a node that has just asked refuses those after it in
 //! the order of ids, unless their logs have more than its own.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use quorate_runtime::clock::Clock;
@@ -33,7 +34,7 @@ impl Campaign {
 
     /// This node asks the others now.
     pub(super) fn begin(&self) {
-        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.clock.now());
+        *self.begun.lock() = Some(self.clock.now());
     }
 
     /// Whether this node, whose log ends at `last`, has asked within `recent` and goes before the rival.
@@ -43,7 +44,7 @@ impl Campaign {
         last: Option<(u64, u64)>,
         recent: Duration,
     ) -> bool {
-        let begun = *self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let begun = *self.begun.lock();
         let is_recent = begun.is_some_and(|begun| self.clock.since(begun) < recent);
         is_recent && self.own < rival.id && last >= rival.last
     }

@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
 use quorate_storage::snapshot::Catalogue;
 use quorate_storage::{Completion, Log, LogError, Poisoned, ReadError, Record, RecordKind};
 
@@ -80,7 +81,7 @@ impl LogStore {
     fn placeholder(&self, range: &Range<u64>) -> Option<Entry> {
         let (_, led) = self.led.as_ref()?;
         let term = self.log.term_at(range.start)?;
-        if led.lock().unwrap_or_else(PoisonError::into_inner).contains(&term) {
+        if led.lock().contains(&term) {
             return None;
         }
         let (mut last, mut end) = (range.start, range.end);
@@ -173,7 +174,7 @@ impl LogStore {
     async fn purge_now(&self, index: u64) -> io::Result<()> {
         let log = self.log.clone();
         let purged = self.supervisor.blocking("purge", move || log.purge(index)).await;
-        let mut unpurged = self.unpurged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unpurged = self.unpurged.lock();
         match purged {
             // Nothing was purged and nothing depends on it: the next purge includes it.
             Ok(Err(LogError::DiskFull(fault))) => {
@@ -283,7 +284,7 @@ impl RaftLogStorage<Types> for LogStore {
             && vote.committed
             && vote.leader_id.voted_for == *own
         {
-            led.lock().unwrap_or_else(PoisonError::into_inner).insert(vote.leader_id.term);
+            led.lock().insert(vote.leader_id.term);
         }
         let bytes = vote_bytes(vote);
         let given = Clock::system().now();
@@ -314,7 +315,7 @@ impl RaftLogStorage<Types> for LogStore {
             let slot = Arc::new(Mutex::new(Some(callback)));
             let (inside, pace) = (Arc::clone(&slot), pace.clone());
             let done: Completion = Box::new(move |result: Result<(), Poisoned>| {
-                let callback = inside.lock().ok().and_then(|mut slot| slot.take());
+                let callback = inside.lock().take();
                 let took = Clock::system().since(given);
                 metrics::log_flushed(took);
                 #[cfg(feature = "otlp")]
@@ -329,7 +330,7 @@ impl RaftLogStorage<Types> for LogStore {
             match self.log.append(records.clone(), done) {
                 Ok(()) => return Ok(()),
                 Err(LogError::QueueFull { .. }) => {
-                    let callback = slot.lock().ok().and_then(|mut slot| slot.take());
+                    let callback = slot.lock().take();
                     waiting = callback.map(|callback| (records, callback));
                     tokio::time::sleep(QUEUE_FULL_PAUSE).await;
                 }

@@ -10,10 +10,11 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::settings::Timing;
@@ -147,7 +148,7 @@ impl Pace {
     }
 
     fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.inner.measured.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.measured.lock()
     }
 
     /// Whether the timers are longer than in the settings.

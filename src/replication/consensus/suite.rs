@@ -9,8 +9,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use openraft::storage::{
     RaftStateMachine,
 };
 use openraft::testing::log::{StoreBuilder, Suite};
+use parking_lot::Mutex;
 use quorate_storage::disk::{RealDisk, SimulatedDisk};
 use quorate_storage::snapshot::{Catalogue, Owner, RANGE_BYTES_MAX, SnapshotId};
 use quorate_storage::{Disk, Log, LogOptions};
@@ -72,7 +73,7 @@ impl StoreBuilder<Types, SuiteLog, SuiteState, Guard> for Builder {
         let disk = Arc::clone(&self.disk);
         let opened = Catalogue::open(disk, &dir.join("snapshots"), Some(owner)).unwrap();
         let catalogue = Arc::new(opened.0);
-        self.catalogues.lock().unwrap().push(Arc::clone(&catalogue));
+        self.catalogues.lock().push(Arc::clone(&catalogue));
         let supervisor = Supervisor::new("suite");
         let mut driver = WriterDriver::new(writer, Default::default(), supervisor.clone());
         let work = move |stop: &StopSignal, waiting| driver.step(stop, waiting);
@@ -271,7 +272,7 @@ impl SuiteState {
 
     /// Replaces the transfer between nodes: copies the file into this store's catalogue.
     fn fetch(&self, snapshot: &SnapshotFile) {
-        let catalogues = self.catalogues.lock().unwrap();
+        let catalogues = self.catalogues.lock();
         let holds = |one: &&Arc<Catalogue>| one.list().iter().any(|kept| kept.id == snapshot.id);
         let source = catalogues.iter().find(holds).unwrap();
         let mut receiver =

@@ -13,11 +13,12 @@
 //! committed, and more than that may have been acknowledged. Everything that ever was acknowledged
 //! is at or below an entry of its term.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteResponse;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::consensus::raft_types::{LogId, Types, parts};
@@ -70,12 +71,12 @@ impl VoteGate {
     /// Sets what the log of a candidate must reach to get this node's vote while the gate is closed; none
     /// gets it without that.
     pub(crate) fn set_newest_other(&self, newest: Option<(u64, u64)>) {
-        *self.inner.newest_other.lock().unwrap_or_else(PoisonError::into_inner) = newest;
+        *self.inner.newest_other.lock() = newest;
     }
 
     /// Whether this node may vote for a candidate whose log ends there.
     pub(crate) fn may_vote_for(&self, candidates_last: Option<&LogId>) -> bool {
-        let newest = *self.inner.newest_other.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = *self.inner.newest_other.lock();
         !self.is_closed() || newest.is_some_and(|newest| candidates_last.map(parts) >= Some(newest))
     }
 
@@ -116,7 +117,7 @@ impl VoteGate {
     }
 
     fn leader(&self) -> MutexGuard<'_, Leader> {
-        self.inner.leader.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.leader.lock()
     }
 
     /// Allows this node to vote and campaign.

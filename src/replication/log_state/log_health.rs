@@ -3,8 +3,10 @@
 //! A log that has no space is not reported as full while [`Upkeep`](super::snapshot_and_purge_plan::Upkeep) makes some: its changes wait
 //! instead of being refused. The replicated and the local log of a node usually share a disk, so the upkeep of both counts.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use quorate_storage::{Lack, Log, LogState};
 use tokio::sync::Notify;
@@ -69,7 +71,7 @@ struct Outlook {
 
 impl SpaceReports {
     fn outlook(&self) -> Outlook {
-        *self.outlook.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.outlook.lock()
     }
 }
 
@@ -135,7 +137,7 @@ impl LogHealth {
 
     /// What the log waits for before it can write, but for a flush.
     pub(crate) fn lacks(&self) -> Option<DiskTrouble> {
-        let mut standstill = self.standstill.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut standstill = self.standstill.lock();
         let LogState::DiskFull(fault) = self.log.state() else {
             *standstill = None;
             return None;
@@ -160,7 +162,7 @@ impl LogHealth {
 
     /// Records a check of this log's space.
     pub(crate) fn report_space(&self, check: SpaceCheck) {
-        let mut outlook = self.space.outlook.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outlook = self.space.outlook.lock();
         *outlook = outlook.after(check, self.clock.now());
     }
 

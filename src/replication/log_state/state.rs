@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::log_state::replay::start_time::ReplayBacklog;
@@ -151,7 +152,7 @@ impl AppliedState {
     fn lock_to_read(&self) -> MutexGuard<'_, State> {
         // Apply catches panics of the machine and stops the node; a reader could at most see the
         // state before or within that entry, and nothing is served any more.
-        self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Applies the next entry to a clone, in turns and without the lock, if it may be slow. Otherwise the result is none, as it

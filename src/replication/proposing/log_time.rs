@@ -1,7 +1,9 @@
 //! The leader's clock for the log: milliseconds of quorate leadership since the cluster was formed.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::background::quorum_watch::QuorumView;
 use quorate_runtime::clock::{Clock, milliseconds};
@@ -50,7 +52,7 @@ impl LogTime {
     }
 
     fn lock(&self) -> MutexGuard<'_, Term> {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+        self.term.lock()
     }
 }
 

@@ -9,7 +9,7 @@
 //! again, in order per session; [`Pending`] keeps that harmless.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -19,6 +19,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::OneshotResponder;
 use openraft::vote::leader_id_std::CommittedLeaderId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use crate::background::quorum_watch::QuorumView;
@@ -490,7 +491,7 @@ impl Forwarded {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("no code that can panic runs under the queue's lock")
+        self.queue.lock()
     }
 }
 

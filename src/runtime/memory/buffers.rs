@@ -8,11 +8,12 @@ use std::collections::HashMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -171,25 +172,25 @@ impl Buffers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ledger.lock()
     }
 }
 
 impl BufferAccount {
     #[must_use]
     pub fn holder(&self) -> Holder {
-        self.0.holder.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.holder.lock().clone()
     }
 
     /// Charges further messages to another principal or class, as after a new login.
     pub fn set_holder(&self, holder: Holder) {
-        *self.0.holder.lock().unwrap_or_else(PoisonError::into_inner) = holder;
+        *self.0.holder.lock() = holder;
     }
 
     /// The unread answers from which on a connection reads no more requests.
     #[must_use]
     pub fn backlog_bytes_max(&self) -> usize {
-        let class = self.0.holder.lock().unwrap_or_else(PoisonError::into_inner).class;
+        let class = self.0.holder.lock().class;
         if class == ClientClass::EndUser || self.is_scarce() {
             LARGE_BYTES
         } else {
@@ -218,7 +219,7 @@ impl BufferAccount {
     }
 
     pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.0.pace.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.pace.lock()
     }
 
     /// Records bytes that the client has sent or taken, which shows that it has not stalled.

@@ -1,7 +1,9 @@
 //! A resource of a node that clients get at once or not at all, by the rule of [`FairShare`].
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use quorate_model::limits::{ClientClass, Demand, FairShare};
 
@@ -55,7 +57,7 @@ impl SharedPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, Usage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

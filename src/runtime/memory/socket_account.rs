@@ -2,8 +2,9 @@
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
 use super::BufferAccount;
@@ -30,18 +31,18 @@ struct Shared {
 impl SocketAccount {
     /// The account is [disconnected](BufferAccount::disconnect) if the socket has to give way.
     pub fn charge_to(&self, account: &BufferAccount) {
-        *self.0.account.lock().unwrap_or_else(PoisonError::into_inner) = Some(account.clone());
+        *self.0.account.lock() = Some(account.clone());
     }
 
     #[must_use]
     pub fn get(&self) -> Option<BufferAccount> {
-        self.0.account.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.account.lock().clone()
     }
 
     /// As [`BufferAccount::expected_after`]; zero before the login.
     #[must_use]
     pub fn expected_after(&self, bytes: u64) -> u64 {
-        let account = self.0.account.lock().unwrap_or_else(PoisonError::into_inner);
+        let account = self.0.account.lock();
         account.as_ref().map_or(0, |it| it.expected_after(bytes))
     }
 

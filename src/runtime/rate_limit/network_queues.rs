@@ -5,9 +5,10 @@
 
 use std::hash::Hash;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::entropy::HashMap;
@@ -97,7 +98,7 @@ impl<K: Copy + Eq + Hash> NetworkQueues<K> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queues<K>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 }
 

@@ -1,9 +1,9 @@
 //! The last hour of the metrics that the console draws. Only `quorate run` records it, and only in memory.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::exposition;
@@ -41,13 +41,13 @@ struct History {
 /// Keeps a reading of a page in the text format of Prometheus.
 pub fn keep(now: Instant, page: &str) {
     let figures = figures(page);
-    HISTORY.lock().unwrap_or_else(PoisonError::into_inner).keep(now, figures);
+    HISTORY.lock().keep(now, figures);
 }
 
 /// The readings as CSV, the oldest first; the first column is their age. True: the oldest have no room in `bytes_max`.
 #[must_use]
 pub fn table(now: Instant, bytes_max: usize) -> (String, bool) {
-    HISTORY.lock().unwrap_or_else(PoisonError::into_inner).table(now, bytes_max)
+    HISTORY.lock().table(now, bytes_max)
 }
 
 /// Sums over all labels; the buckets of the one histogram are `le LIMIT`.

@@ -135,7 +135,9 @@ fn write_field(line: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> 
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::telemetry::event;
@@ -145,7 +147,7 @@ mod tests {
 
     impl io::Write for Lines {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().map_err(|_| io::Error::other("poisoned"))?.extend_from_slice(bytes);
+            self.0.lock().extend_from_slice(bytes);
             Ok(bytes.len())
         }
 
@@ -165,7 +167,7 @@ mod tests {
             tracing::debug!(reason = %"no answer", remote = %"[::1]:7401", "odd\u{1b}[1m");
             tracing::info!(target: "quinn_proto::connection", "chatter");
         });
-        String::from_utf8(lines.0.lock().unwrap().clone()).unwrap()
+        String::from_utf8(lines.0.lock().clone()).unwrap()
     }
 
     #[test]
@@ -209,7 +211,7 @@ mod tests {
                     tracing::info!(target: "quorate_node::commands::run", "run");
                 },
             );
-            let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
+            let text = String::from_utf8(lines.0.lock().clone()).unwrap();
             let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
             let message = |line: serde_json::Value| line["message"].as_str().unwrap().to_owned();
             lines.map(message).collect::<Vec<_>>().join(" ")

@@ -2,9 +2,10 @@
 //! serves them over HTTP.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use parking_lot::Mutex;
 
 use crate::platform::ProcessMetrics;
 
@@ -74,7 +75,7 @@ impl Recorder {
     pub fn render(&self) -> String {
         self.process.collect();
         let page = self.handle.render();
-        let members = self.members.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let members = self.members.lock().clone();
         let Some(members) = members else { return page };
         let is_current =
             |line: &&str| super::metrics::member_of(line).is_none_or(|name| members.contains(name));
@@ -82,7 +83,7 @@ impl Recorder {
     }
 
     pub(super) fn set_members(&self, names: BTreeSet<String>) {
-        *self.members.lock().unwrap_or_else(PoisonError::into_inner) = Some(names);
+        *self.members.lock() = Some(names);
     }
 
     /// Merges the samples that histograms have gathered. Call it every few seconds: until then the

@@ -1,7 +1,8 @@
 //! The newest log lines of this process, for operators who cannot read its standard error.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Lines that are kept; the oldest are dropped.
 const RECENT_BYTES_MAX: usize = 256 * 1024;
@@ -17,13 +18,13 @@ struct RecentLines {
 
 /// Keeps a line that is written at this wall time.
 pub fn keep(wall_ms: u64, line: &[u8]) {
-    RECENT.lock().unwrap_or_else(PoisonError::into_inner).keep(wall_ms, line);
+    RECENT.lock().keep(wall_ms, line);
 }
 
 /// The lines since a wall time, in their order. True: there is no room for the oldest of them in `bytes_max`.
 #[must_use]
 pub fn since(wall_ms: u64, bytes_max: usize) -> (String, bool) {
-    RECENT.lock().unwrap_or_else(PoisonError::into_inner).since(wall_ms, bytes_max)
+    RECENT.lock().since(wall_ms, bytes_max)
 }
 
 impl RecentLines {

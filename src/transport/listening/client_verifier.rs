@@ -5,9 +5,10 @@
 //! may show a certificate that means nothing here, and a device gets its refusal in its own protocol.
 
 use std::fmt::Debug;
-use std::sync::{PoisonError, RwLock, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -75,11 +76,11 @@ impl ClientVerifier {
 
     /// From now on, each handshake asks these rules whether devices have certificates.
     pub fn follow(&self, rules: Weak<dyn DeviceRules>) {
-        *self.devices.write().unwrap_or_else(PoisonError::into_inner) = Some(rules);
+        *self.devices.write() = Some(rules);
     }
 
     fn trusts_devices(&self) -> bool {
-        let rules = self.devices.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let rules = self.devices.read().clone();
         rules.and_then(|rules| rules.upgrade()).is_some_and(|rules| rules.trusts_devices())
     }
 

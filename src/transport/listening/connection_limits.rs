@@ -3,9 +3,10 @@
 use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use ipnet::IpNet;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::Notify;
 
@@ -105,7 +106,7 @@ impl ConnectionLimits {
     }
 
     pub(super) fn address_limits(&self) -> MutexGuard<'_, AddressLimits> {
-        self.address_limits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.address_limits.lock()
     }
 
     /// The network that limits apply to; `None` for shared addresses.
@@ -342,7 +343,7 @@ impl ConnectionPermit {
     }
 
     fn cover(&self) -> MutexGuard<'_, Option<Cover>> {
-        self.cover.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cover.lock()
     }
 
     /// The connection of a reverse proxy carries only this client from now on, as a WebSocket does. It waits and counts

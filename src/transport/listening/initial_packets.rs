@@ -13,9 +13,10 @@
 use std::future::Future as _;
 use std::io::{self, IoSliceMut};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use quinn::AsyncUdpSocket;
 use quinn::udp::RecvMeta;
 use tokio::time::{Instant, Sleep};
@@ -177,7 +178,7 @@ impl SocketLayer for InitialPacketLimiter {
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut admission = self.admission.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut admission = self.admission.lock();
         let Admission { queue, timer } = &mut *admission;
         // Reserves buffers for the queued packets that may pass, whatever else arrives.
         let reserved = if queue.is_empty() { 0 } else { ENTRIES.count as usize };
@@ -265,7 +266,7 @@ mod tests {
             buffers: &mut [IoSliceMut<'_>],
             metas: &mut [RecvMeta],
         ) -> Poll<io::Result<usize>> {
-            let mut batches = self.0.lock().unwrap();
+            let mut batches = self.0.lock();
             let Some(batch) = batches.front_mut() else { return Poll::Pending };
             let count = batch.len().min(buffers.len());
             for (at, (meta, bytes)) in batch.drain(..count).enumerate() {
@@ -326,7 +327,7 @@ mod tests {
         arrived.push(datagram(KNOWN, 2, 0));
         let more = (0..100).map(|number| datagram(FIRST, 1, 60 + number));
         let last = vec![datagram(KNOWN, 2, 1), datagram(FIRST, 3, 0)];
-        script.0.lock().unwrap().extend([arrived, more.collect(), last]);
+        script.0.lock().extend([arrived, more.collect(), last]);
         let at_once = ENTRIES.count as usize;
         let first = receive(&limiter).unwrap();
         assert_eq!(first[0].1, datagram(KNOWN, 2, 0).1);
@@ -337,7 +338,7 @@ mod tests {
         assert_eq!(receive(&limiter), None);
         // They pass in time, and the last one, of another address, does not wait for all of them.
         let mut order = Vec::new();
-        while !limiter.admission.lock().unwrap().queue.is_empty() {
+        while !limiter.admission.lock().queue.is_empty() {
             tokio::time::advance(Duration::from_millis(1)).await;
             order.extend(receive(&limiter).into_iter().flatten().map(|(from, _)| from));
         }
@@ -365,12 +366,12 @@ mod tests {
     async fn known_connections_do_not_wait_behind_first_packets_of_their_own_address() {
         let (limiter, script) = limiter();
         let firsts = (0..=255).map(|number| datagram(FIRST, 1, number));
-        script.0.lock().unwrap().extend([firsts.clone().collect(), firsts.collect()]);
-        while !script.0.lock().unwrap().is_empty() {
+        script.0.lock().extend([firsts.clone().collect(), firsts.collect()]);
+        while !script.0.lock().is_empty() {
             receive(&limiter);
         }
         assert!(
-            limiter.admission.lock().unwrap().queue.next_entry()
+            limiter.admission.lock().queue.next_entry()
                 > Some(limiter.connection_limits.clock.now())
         );
         // A packet of its connection, of a handshake under way, and a stateless reset.
@@ -380,14 +381,14 @@ mod tests {
             datagram(KNOWN, 1, 1),
             to_own_id(KNOWN, 1, 2),
         ];
-        script.0.lock().unwrap().push_back(known.to_vec());
+        script.0.lock().push_back(known.to_vec());
         assert_eq!(receive(&limiter).unwrap(), from_where(&known));
         // The system joins packets of one size and address, even of different senders.
         let (meta, known) = to_own_id(KNOWN, 1, 3);
         let (_, first) = datagram(FIRST, 1, 0);
         let joined = [&first[..], &known, &first, &known, &known[..100]].concat();
         let meta = RecvMeta { len: joined.len(), ..meta };
-        script.0.lock().unwrap().push_back(vec![(meta, joined)]);
+        script.0.lock().push_back(vec![(meta, joined)]);
         let expected = [&known[..], &known, &known[..100]].concat();
         assert_eq!(receive(&limiter).unwrap(), [(meta.addr, expected)]);
     }
@@ -398,7 +399,7 @@ mod tests {
         // The client learns the id from the answer to its first packet.
         let of_one = |number| [to_own_id(FIRST, 1, number), to_own_id(KNOWN, 1, number)];
         let arrived: Vec<_> = (0..20).flat_map(of_one).collect();
-        script.0.lock().unwrap().extend([arrived.clone()]);
+        script.0.lock().extend([arrived.clone()]);
         assert_eq!(receive(&limiter).unwrap(), from_where(&arrived));
     }
 
@@ -407,7 +408,7 @@ mod tests {
     async fn initial_packets_to_own_ids_bypass_the_queue_at_a_limited_rate() {
         let (limiter, script) = limiter();
         let arrived = (0..2 * HANDSHAKES.count).map(|_| to_own_id(FIRST, 1, 0));
-        script.0.lock().unwrap().extend([arrived.collect()]);
+        script.0.lock().extend([arrived.collect()]);
         let ahead: usize = std::iter::from_fn(|| receive(&limiter)).map(|some| some.len()).sum();
         let most = (HANDSHAKES.count + ENTRIES.count) as usize;
         assert!((HANDSHAKES.count as usize..=most).contains(&ahead), "{ahead}");
@@ -419,7 +420,7 @@ mod tests {
         let (meta, first) = datagram(FIRST, 1, 0);
         let bytes = first.repeat(ENTRIES.count as usize + 2);
         let meta = RecvMeta { len: bytes.len(), ..meta };
-        script.0.lock().unwrap().push_back(vec![(meta, bytes)]);
+        script.0.lock().push_back(vec![(meta, bytes)]);
         let received = receive(&limiter).unwrap();
         assert_eq!(received.len(), ENTRIES.count as usize);
         assert!(received.iter().all(|(_, bytes)| *bytes == first));

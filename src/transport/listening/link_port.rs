@@ -11,9 +11,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::{Mutex, MutexGuard};
 use quinn::AsyncUdpSocket;
 use quinn::udp::RecvMeta;
 use socket2::Socket;
@@ -181,7 +182,7 @@ impl LinkDialer {
 
 impl Shared {
     fn expected(&self) -> MutexGuard<'_, BTreeMap<u128, oneshot::Sender<LinkPath>>> {
-        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.expected.lock()
     }
 
     /// Whether a datagram is a probe. One that is expected is reported.
@@ -229,7 +230,7 @@ impl SocketLayer for FirstSocket {
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inbox = self.inbox.lock();
         let received = if let (Some(buffer), Some(meta)) = (buffers.first_mut(), metas.first_mut())
             && let Poll::Ready(Some(packet)) = inbox.poll_recv(context)
         {

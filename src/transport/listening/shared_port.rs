@@ -10,9 +10,10 @@
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
 use socket2::Socket;
@@ -165,7 +166,7 @@ impl SocketLayer for WorkerSocket {
             }
             Poll::Pending => 0,
         };
-        let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inbox = self.inbox.lock();
         for (buffer, meta) in buffers.iter_mut().zip(metas).skip(filled) {
             let Poll::Ready(Some(packet)) = inbox.poll_recv(context) else { break };
             packet.write_to(buffer, meta);

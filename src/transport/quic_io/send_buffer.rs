@@ -2,10 +2,11 @@
 
 use std::io;
 use std::os::fd::BorrowedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::UdpSocket;
 
 /// The pause before the next send if the system refuses a second descriptor.
@@ -53,7 +54,7 @@ impl SendBuffer {
     }
 
     fn watcher(&self) -> MutexGuard<'_, Option<Arc<UdpSocket>>> {
-        self.watcher.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watcher.lock()
     }
 }
 

@@ -9,11 +9,12 @@
 use std::future::Future as _;
 use std::io::{self, IoSliceMut};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
 use tokio::time::{Instant, Sleep};
@@ -52,7 +53,7 @@ pub(crate) struct Receiving {
 
 impl Receiving {
     fn lock(&self) -> MutexGuard<'_, Option<ReceiveFault>> {
-        self.fault.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fault.lock()
     }
 
     /// The current receive fault, once it has lasted for a moment.
@@ -150,7 +151,7 @@ impl SocketLayer for SteadySocket {
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut pause = self.pause.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pause = self.pause.lock();
         loop {
             if let Some(sleep) = &mut *pause {
                 std::task::ready!(sleep.as_mut().poll(context));

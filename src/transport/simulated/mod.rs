@@ -28,9 +28,10 @@ mod world;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -151,7 +152,7 @@ impl Network {
 
     fn with<T>(&self, act: impl FnOnce(&mut World) -> T) -> T {
         let (result, wakers, posted) = {
-            let mut world = self.world.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut world = self.world.lock();
             let result = act(&mut world);
             let posted = std::mem::take(&mut world.posted);
             (result, std::mem::take(&mut world.to_wake), posted)

@@ -153,7 +153,7 @@ async fn a_restarted_node_resets_its_former_connections_at_once() {
     };
     let (relay, relayed, _kept) = relay;
     let second = certificates.listen(EndpointRole::Client);
-    *relayed.target.lock().unwrap() = second.local_address();
+    *relayed.target.lock() = second.local_address();
     relayed.cut.store(false, std::sync::atomic::Ordering::SeqCst);
     let (mut sender, _receiver) = soon(dialed.open_bi()).await.unwrap();
     let began = relay.clock.now();
@@ -170,7 +170,7 @@ struct Relay {
 }
 
 struct Relayed {
-    target: std::sync::Mutex<SocketAddr>,
+    target: parking_lot::Mutex<SocketAddr>,
     cut: std::sync::atomic::AtomicBool,
 }
 
@@ -179,7 +179,7 @@ async fn relay(target: SocketAddr) -> (Relay, std::sync::Arc<Relayed>) {
     let back = tokio::net::UdpSocket::bind(loopback()).await.unwrap();
     let local_address = front.local_addr().unwrap();
     let relayed = std::sync::Arc::new(Relayed {
-        target: std::sync::Mutex::new(target),
+        target: parking_lot::Mutex::new(target),
         cut: std::sync::atomic::AtomicBool::new(false),
     });
     let shared = std::sync::Arc::clone(&relayed);
@@ -191,13 +191,13 @@ async fn relay(target: SocketAddr) -> (Relay, std::sync::Arc<Relayed>) {
             tokio::select! {
                 Ok((bytes, from)) = front.recv_from(&mut out) => {
                     client = Some(from);
-                    let target = *shared.target.lock().unwrap();
+                    let target = *shared.target.lock();
                     if !shared.cut.load(std::sync::atomic::Ordering::SeqCst) {
                         let _ = back.send_to(&out[..bytes], target).await;
                     }
                 }
                 Ok((bytes, from)) = back.recv_from(&mut home) => {
-                    let target = *shared.target.lock().unwrap();
+                    let target = *shared.target.lock();
                     let open = !shared.cut.load(std::sync::atomic::Ordering::SeqCst);
                     if let (Some(client), true) = (client, open && from == target) {
                         let _ = front.send_to(&home[..bytes], client).await;

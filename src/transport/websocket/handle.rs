@@ -3,11 +3,12 @@
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::SocketMessage;
 use super::driver::WebSocketDriver;
@@ -24,7 +25,7 @@ pub(super) struct Shared(pub(super) Mutex<Multiplexer>);
 
 impl Shared {
     pub(super) fn lock(&self) -> MutexGuard<'_, Multiplexer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Waits until the streams have an answer. Cancel-safe.

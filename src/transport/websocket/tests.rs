@@ -1,12 +1,12 @@
 //! The streams of two ends against each other, without a socket; then the driver on a pipe.
 
-use std::sync::Mutex;
 use std::task::Waker;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, SinkExt, StreamExt};
+use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message as Socket;

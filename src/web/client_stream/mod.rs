@@ -5,10 +5,11 @@ pub(crate) mod request_memory;
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -198,7 +199,7 @@ impl ClientConnection {
     }
 
     fn session(&self) -> MutexGuard<'_, Option<SessionId>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        self.session.lock()
     }
 
     /// Completes when the node needs the memory of the connection.
@@ -275,7 +276,7 @@ impl ClientConnection {
     }
 
     fn refused_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.refused_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refused_at.lock()
     }
 
     /// The client sends nothing more. Over TLS its end may come before that of TCP.

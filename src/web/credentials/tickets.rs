@@ -9,10 +9,10 @@
 //! This is the table of one node. It keeps the content of a ticket encrypted. The key is the ticket, of which it keeps the
 //! hash only. The first eight bytes of a ticket name its [`Holders`]; the other 24 are random.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
+use parking_lot::{Mutex, MutexGuard};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -360,7 +360,7 @@ impl Tickets {
 
     /// The table, without most of the tickets that are no longer valid: they keep the accounts of their principals too.
     fn lock(&self, now: Instant) -> MutexGuard<'_, Table> {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         if now >= table.swept_at + SWEEP_INTERVAL {
             let Table { held, rooms, .. } = &mut *table;
             held.retain(|_, ticket| {
@@ -443,7 +443,7 @@ mod tests {
     }
 
     fn count(tickets: &Tickets) -> usize {
-        tickets.table.lock().unwrap().held.len()
+        tickets.table.lock().held.len()
     }
 
     #[tokio::test(start_paused = true)]
@@ -494,7 +494,7 @@ mod tests {
     async fn a_full_table_evicts_the_tickets_of_its_largest_holders() {
         const ROOM_BYTES: usize = 256 * 1024;
         let (tickets, pool) = start();
-        tickets.table.lock().unwrap().rooms.own = Room::new(ROOM_BYTES);
+        tickets.table.lock().rooms.own = Room::new(ROOM_BYTES);
         let early = draw(&tickets, &pool, "ann").unwrap();
         for number in 0..2_048 {
             assert!(draw(&tickets, &pool, &format!("greedy {}", number % 32)).is_ok());

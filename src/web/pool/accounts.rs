@@ -2,8 +2,9 @@
 //! without a principal are counted by their network.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -96,7 +97,7 @@ impl Accounts {
             ("", Some(network)) => format!("\0{network}"),
             (principal, _) => principal.to_owned(),
         };
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.0.lock();
         if let Some(account) = table.by_name.get(&name) {
             return Arc::clone(account);
         }
@@ -145,7 +146,7 @@ impl Account {
     /// # Errors
     /// [`Problem`]: it is too much for now.
     pub(crate) fn take(&self, what: Taken, now: Instant) -> Result<(), Problem> {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used.lock();
         let Used { requests, tickets, log_ins } = &mut *used;
         let (limiter, quota, time, unit) = match what {
             Taken::Request => (requests, REQUESTS, now, 1),
@@ -213,7 +214,7 @@ impl Account {
 
     /// Whether its rates allow as much as the rates of a new account.
     fn has_whole_bursts(&self, now: Instant) -> bool {
-        let used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = self.used.lock();
         used.requests.is_idle(now)
             && used.tickets.is_idle(now)
             && used.log_ins.is_idle(self.in_minutes(now))
@@ -305,7 +306,7 @@ mod tests {
         for number in 0..4 * RATED_ACCOUNTS_MAX {
             assert!(take(&number.to_string()));
         }
-        assert!(accounts.0.lock().unwrap().by_name.len() <= 2 * (RATED_ACCOUNTS_MAX + 5_000));
+        assert!(accounts.0.lock().by_name.len() <= 2 * (RATED_ACCOUNTS_MAX + 5_000));
         let last = accounts.of("listens 4999", None, now);
         assert_eq!(last.streams.available_permits(), STREAMS_MAX - 1);
     }
@@ -318,7 +319,7 @@ mod tests {
         for number in 0..2 * SWEEP_ACCOUNTS_MIN {
             let _idle = accounts.of(&number.to_string(), None, now);
         }
-        assert!(accounts.0.lock().unwrap().by_name.len() <= SWEEP_ACCOUNTS_MIN);
+        assert!(accounts.0.lock().by_name.len() <= SWEEP_ACCOUNTS_MIN);
         assert!(Arc::ptr_eq(&kept, &accounts.of("kept", None, now)));
         assert_eq!(accounts.of("listens", None, now).streams.available_permits(), STREAMS_MAX - 1);
     }

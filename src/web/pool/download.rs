@@ -1,8 +1,9 @@
 //! Counts a large answer towards the node's memory for large messages, until its client has read it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use quorate_runtime::memory::{BufferAccount, LARGE_BYTES};
 
@@ -19,11 +20,11 @@ impl Download {
         let account = account.map(|account| {
             account.for_transfer(move || {
                 if let Some(unread) = unread.upgrade() {
-                    *unread.lock().unwrap_or_else(PoisonError::into_inner) = Bytes::new();
+                    *unread.lock() = Bytes::new();
                 }
             })
         });
-        *rest.lock().unwrap_or_else(PoisonError::into_inner) = match &account {
+        *rest.lock() = match &account {
             Some(account) => account.share(body),
             None => body,
         };
@@ -35,7 +36,7 @@ impl Iterator for Download {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rest = self.rest.lock();
         let bytes = rest.len().min(2 * LARGE_BYTES);
         self.account.iter().for_each(|account| account.transferred(bytes));
         // A slice that waits in the connection would keep the whole answer.

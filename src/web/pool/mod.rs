@@ -15,9 +15,10 @@ mod requester;
 mod upload;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use ring::hmac;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -181,7 +182,7 @@ impl SessionPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<[u8; 32], Pooled>> {
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pool.lock()
     }
 }
 

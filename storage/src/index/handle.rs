@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{
-    Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
-};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::indexed_segment::IndexedSegment;
 use super::ineffective::{Blocks, Ineffective};
@@ -253,22 +253,22 @@ impl Index {
 impl Shared {
     pub(super) fn offers(&self) -> MutexGuard<'_, Offers> {
         // Every change under the lock is complete before the lock can be poisoned.
-        self.offers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.offers.lock()
     }
 
     pub(super) fn view(&self) -> RwLockReadGuard<'_, View> {
-        self.view.read().unwrap_or_else(PoisonError::into_inner)
+        self.view.read()
     }
 
     pub(super) fn view_mut(&self) -> RwLockWriteGuard<'_, View> {
-        self.view.write().unwrap_or_else(PoisonError::into_inner)
+        self.view.write()
     }
 
     /// Waits until [`Index::wake`] or [`Index::close`] is called, or the time is over.
     pub(super) fn wait(&self, time: Duration) {
         let idle = |offers: &mut Offers| !offers.wake && !offers.closed;
-        let waited = self.changed.wait_timeout_while(self.offers(), time, idle);
-        let (mut offers, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut offers = self.offers();
+        self.changed.wait_while_for(&mut offers, idle, time);
         offers.wake = false;
     }
 }

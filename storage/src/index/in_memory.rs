@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::store::{Batch, Page, StoreError, Tree, fill_page};
 
@@ -116,7 +117,7 @@ impl MemoryStore {
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
         // Every change under the lock is complete before the lock can be poisoned.
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 }
 

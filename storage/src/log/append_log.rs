@@ -5,9 +5,9 @@
 //! separate thread.
 
 use std::ops::Range;
-use std::sync::{MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 
 use crate::damage::Poisoned;
 use crate::disk::DiskFault;
@@ -144,7 +144,7 @@ impl Log {
     pub fn purge(&self, upto: u64) -> Result<(), LogError> {
         // Read before the lock is taken, since appends wait for that lock.
         let chain_there = self.chain_at(upto);
-        let mut manifest = self.shared.manifest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut manifest = self.shared.manifest.lock();
         let (bound, first_segment) = {
             let state = self.shared.lock();
             if let LogState::Poisoned(poisoned) = &state.health {
@@ -335,19 +335,19 @@ impl Log {
 
     /// Sets the listener for sealed segments; replaces an earlier one.
     pub fn on_seal(&self, listener: SealListener) {
-        *self.shared.on_seal.lock().unwrap_or_else(PoisonError::into_inner) = Some(listener);
+        *self.shared.on_seal.lock() = Some(listener);
     }
 
     /// Clears the doubts that opening recorded, once they are resolved (the log has reached a
     /// leader's commit index, or the node is the only one): later openings no longer report them.
     pub fn clear_doubts(&self) -> Result<(), LogError> {
-        let mut manifest = self.shared.manifest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut manifest = self.shared.manifest.lock();
         let Some(current) = manifest.current() else { return Err(LogError::Closed) };
         manifest.save(current.without_doubts()).map_err(|fault| self.not_saved(fault))
     }
 
     pub(crate) fn manifest(&self) -> Option<Manifest> {
-        self.shared.manifest.lock().unwrap_or_else(PoisonError::into_inner).current()
+        self.shared.manifest.lock().current()
     }
 
     /// Sets what the log leaves free, from now on. As long as a write would leave less, the log reports a

@@ -7,14 +7,13 @@
 //! | no descriptors, memory or permission, before the flush | the same, but only [`LACKING_TRIES_MAX`] times in a row |
 //! | anything in the flush, any other error | poisoned: every waiting and every later call gets the error |
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use crate::damage::Poisoned;
 use crate::disk::{DiskFault, NamedFile};
 use crate::format::read_u64;
 use crate::log::hard_state::HardStateFile;
-use crate::log::log_state::{LogState, Queued, Segment, SegmentSummary, SharedLog, Work};
+use crate::log::log_state::{LogState, Queued, Segment, SegmentSummary, SharedLog, State, Work};
 use crate::log::placement::{Placement, with_marks};
 use crate::log::visible::End;
 use crate::record::{Frame, NumberedState, Position, RecordKind, write_durable_mark};
@@ -214,16 +213,13 @@ impl Writer {
             Some(wait) if self.mark_owed => wait.min(self.mark_after),
             Some(wait) => wait,
         };
-        let state = self.shared.lock();
-        let (mut state, timeout) = self
-            .shared
-            .work
-            .wait_timeout_while(state, patience, |state| {
-                let poisoned = matches!(state.health, LogState::Poisoned(_));
-                let work = !retrying && !state.queue.items.is_empty();
-                !(poisoned || work || state.closed)
-            })
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.shared.lock();
+        let is_idle = |state: &mut State| {
+            let poisoned = matches!(state.health, LogState::Poisoned(_));
+            let work = !retrying && !state.queue.items.is_empty();
+            !(poisoned || work || state.closed)
+        };
+        let timeout = self.shared.work.wait_while_for(&mut state, is_idle, patience);
         if let LogState::Poisoned(poisoned) = &state.health {
             return Duty::Poisoned(poisoned.clone());
         }

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::damage::Poisoned;
 use crate::disk::{DiskFault, DiskOperation, Folder, NamedFile};
@@ -141,13 +143,13 @@ impl Shared {
 
     /// A panic under the lock leaves no file registered; the next caller creates it again.
     pub(crate) fn lock_preallocated(&self) -> MutexGuard<'_, Option<PreallocatedSegment>> {
-        self.preallocated.lock().unwrap_or_else(PoisonError::into_inner)
+        self.preallocated.lock()
     }
 
     /// A panic while the lock was held leaves a state that is safe to read; the process ends on any
     /// panic of its threads anyway.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Checks that the disk has space for another segment, beside what has to stay free.
@@ -205,10 +207,11 @@ impl Shared {
     /// # Errors
     /// The fault if the log is poisoned.
     pub(crate) fn await_repair(&self) -> Result<(), DiskFault> {
-        let state = self.work.wait_while(self.lock(), |state| {
+        let mut state = self.lock();
+        self.work.wait_while(&mut state, |state| {
             state.repair_flushes && !matches!(state.health, LogState::Poisoned(_))
         });
-        match &state.unwrap_or_else(PoisonError::into_inner).health {
+        match &state.health {
             LogState::Poisoned(poisoned) => Err(poisoned.fault.clone()),
             _ => Ok(()),
         }

@@ -7,7 +7,6 @@
 //! segment is half full, and it flushes the footer of the previous segment. Without it the writer
 //! creates the file, and footers are not flushed: opening writes a missing one again.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use crate::damage::Poisoned;
@@ -102,7 +101,7 @@ impl Writer {
             })
         };
         self.shared.ahead.notify_one();
-        let listener = self.shared.on_seal.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let listener = self.shared.on_seal.lock().clone();
         if let Some((listener, summary)) = listener.zip(summary) {
             listener(&summary);
         }
@@ -126,7 +125,7 @@ impl Writer {
         // The manifest may refer only to files that survive a crash.
         shared.folder.sync()?;
         {
-            let mut manifest = shared.manifest.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut manifest = shared.manifest.lock();
             if let Some(current) = manifest.current() {
                 // From here on a retry could damage the file that the manifest refers to.
                 let changed = current.with_purged(header.segment, bound);
@@ -213,12 +212,11 @@ impl SegmentPreallocator {
             let due = |state: &State| {
                 state.is_preallocation_due(&shared.options) || state.footer_pending().is_some()
             };
-            let (state, _) = shared
-                .ahead
-                .wait_timeout_while(shared.lock(), patience, |state| {
-                    !(due(state) || state.closed || matches!(state.health, LogState::Poisoned(_)))
-                })
-                .unwrap_or_else(PoisonError::into_inner);
+            let is_idle = |state: &mut State| {
+                !(due(state) || state.closed || matches!(state.health, LogState::Poisoned(_)))
+            };
+            let mut state = shared.lock();
+            shared.ahead.wait_while_for(&mut state, is_idle, patience);
             if let LogState::Poisoned(poisoned) = &state.health {
                 return Preparation::Poisoned(poisoned.clone());
             }

@@ -6,7 +6,6 @@
 //! one; in the active one, which the writer has open, only the damaged bytes are overwritten.
 
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 use crate::disk::{DiskFault, Folder, OpenMode};
 use crate::error::{OpenError, ReadError};
@@ -153,7 +152,7 @@ impl Log {
         let folder = &self.shared.folder;
         let name = file_name(segment);
         // Purges wait, so that none removes the file that is being replaced.
-        let _manifest = self.shared.manifest.lock().unwrap_or_else(PoisonError::into_inner);
+        let _manifest = self.shared.manifest.lock();
         let sealed = {
             let state = self.shared.lock();
             let found = state.segments.get(&segment).map(|segment| segment.summary.sealed);

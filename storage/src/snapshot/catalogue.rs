@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::format::{FormatError, SnapshotHead, SnapshotId};
 use super::reader::{SnapshotError, SnapshotFault, SnapshotReader, read};
@@ -658,6 +659,6 @@ impl Catalogue {
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
         // Every change under the lock is complete before the lock can be poisoned.
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 }

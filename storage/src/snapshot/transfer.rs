@@ -5,7 +5,9 @@
 //! loses or damages its end costs at most one flush interval of the transfer.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::catalogue::Kept;
 use super::format::{
@@ -37,11 +39,11 @@ pub(super) struct TransferProgress(Arc<Mutex<Option<Receiving>>>);
 
 impl TransferProgress {
     pub(super) fn now(&self) -> Option<Receiving> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     fn set(&self, status: Option<Receiving>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = status;
+        *self.0.lock() = status;
     }
 }
 

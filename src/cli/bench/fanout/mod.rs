@@ -2,13 +2,14 @@
 
 mod source;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -235,7 +236,7 @@ impl Deliveries {
         if self.is_measuring.load(Ordering::Relaxed) {
             self.measured.fetch_add(count, Ordering::Relaxed);
             if let Some(shard) = self.latencies_us.get(subscriber as usize % SHARDS) {
-                let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut shard = shard.lock();
                 for mark in marks {
                     shard.saturating_record((now.saturating_sub(*mark) / 1_000).max(1));
                 }
@@ -260,7 +261,7 @@ impl Deliveries {
     fn latency(&self) -> Option<Latency> {
         let mut sum = latencies();
         for shard in &self.latencies_us {
-            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let shard = shard.lock();
             // All have the same bounds.
             sum.add(&*shard).ok()?;
         }

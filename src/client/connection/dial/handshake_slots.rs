@@ -5,9 +5,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -58,7 +59,7 @@ pub(super) async fn take(from: IpAddr, to: SocketAddr, patience: Duration) -> Op
 }
 
 fn slots_of(route: Route) -> Arc<Slots> {
-    let mut all = SLOTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = SLOTS.lock();
     let mut known = all.iter().filter(|(other, _)| *other == route);
     if let Some(slots) = known.find_map(|(_, slots)| slots.upgrade()) {
         return slots;

@@ -1,7 +1,8 @@
 //! The fan-out of one worker, as its task and its sessions share it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::outbox::Outbox;
@@ -33,7 +34,7 @@ impl WorkerFanout {
     /// The fan-out; for a moment only, and before any queue.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Fanout> {
         // A panic in a task ends the node: an inconsistent fan-out is not used.
-        self.fanout.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fanout.lock()
     }
 
     /// As [`Fanout::join`]; wakes the task for the first live session.

@@ -1,8 +1,8 @@
 //! One session's queue as the fan-out, the session and its event source share it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::delivery::fanout::session_queue::SessionQueue;
@@ -48,7 +48,7 @@ impl Outbox {
     /// The queue; for a moment only.
     pub fn lock(&self) -> MutexGuard<'_, SessionQueue> {
         // No code that can leave the queue half changed panics.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Wakes the event source.

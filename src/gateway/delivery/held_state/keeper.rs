@@ -15,9 +15,10 @@
 //! One version never costs more than the state. So only the budget can take the state from a reader that is alone.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -83,7 +84,7 @@ impl HeldStates {
         let mark = mark_of(log, &view);
         let state = HeldState::new(view);
         let reader = Reader::new(&state, log.log(), mark, need, now);
-        self.new.lock().unwrap_or_else(PoisonError::into_inner).push(reader);
+        self.new.lock().push(reader);
         self.added.notify_one();
         state
     }
@@ -216,7 +217,7 @@ impl Keeper {
         mut stop: StopSignal,
     ) {
         loop {
-            self.readers.append(&mut states.new.lock().unwrap_or_else(PoisonError::into_inner));
+            self.readers.append(&mut states.new.lock());
             let mut present = PerLog::<Mark>::default();
             let mut views = PerLog::<Option<Arc<Machine>>>::default();
             for log in &logs {

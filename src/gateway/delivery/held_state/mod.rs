@@ -10,9 +10,10 @@ mod ledger;
 pub mod topic_walk;
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use quorate_domain::machine::Machine;
@@ -161,7 +162,7 @@ impl From<Machine> for HeldState {
 
 impl Hold {
     fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        self.content.lock()
     }
 
     /// Reduces a whole state to the reader's topics if they are few, and releases anything else. Adds the topics that it

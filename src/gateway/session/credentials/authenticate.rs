@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use crate::context::GatewayContext;
 use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown};
@@ -378,8 +378,7 @@ impl Rules {
     fn log_dropped_claims(&self, context: &GatewayContext, token: &Token<'_>, principal: &str) {
         let Some((issuer, _)) = principal.split_once(':') else { return };
         for reason in token.dropped_claims(&self.store, issuer) {
-            let mut logged =
-                context.credentials.dropped_claims.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut logged = context.credentials.dropped_claims.lock();
             if logged.is_new(&reason) {
                 tracing::warn!(
                     event = event::CLAIM_DROPPED,

@@ -72,18 +72,18 @@ mod tests {
     /// Lets an attempt arrive in each of 1,000 milliseconds; returns the number of barriers.
     async fn barriers(round_trip: Duration) -> usize {
         let clock = Clock::system();
-        let (shared, passed) = (SharedBarrier::new(clock), std::sync::Mutex::new(Vec::new()));
+        let (shared, passed) = (SharedBarrier::new(clock), parking_lot::Mutex::new(Vec::new()));
         let attempt = async |ms: u64| {
             sleep(Duration::from_millis(ms)).await;
             let arrived = clock.now();
             let barrier = async {
                 let began = clock.now();
                 sleep(round_trip).await;
-                passed.lock().unwrap().push(began);
+                passed.lock().push(began);
                 Ok(1)
             };
             shared.pass(barrier).await.unwrap();
-            assert!(passed.lock().unwrap().last() >= Some(&arrived), "the barrier is too old");
+            assert!(passed.lock().last() >= Some(&arrived), "the barrier is too old");
         };
         join_all((0..1_000).map(attempt)).await;
         passed.into_inner().unwrap().len()

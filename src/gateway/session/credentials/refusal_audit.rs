@@ -2,9 +2,10 @@
 //! However many there are, the log gets a few records.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 
 use crate::context::GatewayContext;
@@ -37,7 +38,7 @@ impl Refusals {
     /// Counts a refusal.
     pub(crate) fn count(&self, kind: &'static str, principal: &str, address: &str) {
         let (principal, address) = (principal.to_owned(), address.to_owned());
-        let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.0.lock();
         let mut refused = Refused { kind, principal, address };
         if refusals.len() + 1 >= AUDIT_NOTES_MAX && !refusals.contains_key(&refused) {
             refused = Refused { kind: OTHERS, principal: String::new(), address: String::new() };
@@ -47,7 +48,7 @@ impl Refusals {
     }
 
     fn take(&self) -> Vec<AuditNote> {
-        let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.0.lock();
         let refusals = std::mem::take(&mut *refusals).into_iter();
         let note = |(refused, count): (Refused, u32)| AuditNote {
             act: AuditAct::Refusal,

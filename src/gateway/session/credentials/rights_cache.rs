@@ -1,6 +1,8 @@
 //! What sessions may do, shared by those that have the same roles.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::session::credentials::authenticate::Authenticated;
 use quorate_domain::machine::Machine;
@@ -37,7 +39,7 @@ impl RightsCache {
     /// What an identity may do in this state.
     pub fn of_identity(&self, view: &Machine, identity: Identity<'_>) -> Arc<Rights> {
         let security = view.configuration().security();
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let of_roles = known.of_roles(security, identity.roles());
         // Other sessions need not wait while templates are filled.
         drop(known);

@@ -1,7 +1,9 @@
 //! Reconstructs recent versions of the security rules, for sessions that have missed their changes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use quorate_domain::id::Index;
 use quorate_domain::security::identity::Identity;
@@ -62,7 +64,7 @@ impl PastRules {
         revision: &Revision,
         identity: Identity<'_>,
     ) -> Option<Arc<Rights>> {
-        let known = self.0.try_lock().ok()?;
+        let known = self.0.try_lock()?;
         let change = known.get(&(revision.at, revision.id))?;
         Some(change.rights_before.get(identity.roles())?.clone().bound_to(&change.before, identity))
     }
@@ -74,7 +76,7 @@ impl PastRules {
         revision: &Revision,
         identity: Identity<'_>,
     ) -> Option<Arc<Rights>> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         while known.len() > CHANGES_MAX {
             known.pop_first();
         }
@@ -105,7 +107,7 @@ impl PastRules {
         if missed.len() != configuration_events || missed.len() > CHANGES_MAX {
             return None;
         }
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         while known.len() > CHANGES_MAX {
             known.pop_first();
         }

@@ -1,8 +1,9 @@
 //! The publish rate, from the settings or from a role. A connection whose principal is over it is not read, so no write is refused.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Session;
@@ -38,7 +39,7 @@ impl PublishRates {
     /// Counts a write; gives the time until which its connection waits. The rate is also the size of a burst.
     pub fn record(&self, principal: &Arc<str>, per_s: u32, now: Instant) -> Option<Instant> {
         let quota = Quota { count: per_s, per_s };
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         if recent.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
             recent.by_principal.retain(|_, limiter| !limiter.is_idle(now));
             recent.swept_at = Some(now);
@@ -52,7 +53,7 @@ impl PublishRates {
     /// each write.
     pub fn waits_until(&self, principal: &str, per_s: u32, now: Instant) -> Option<Instant> {
         let quota = Quota { count: per_s, per_s };
-        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.recent.lock();
         recent.by_principal.get(principal)?.waits_until(quota, now)
     }
 }
@@ -120,6 +121,6 @@ mod tests {
             assert_eq!(waits, [None, None, after(500), after(1_000), after(1_000)]);
         }
         assert_eq!(rates.record(&Arc::from("user 0"), 2, now + Duration::from_secs(2)), None);
-        assert_eq!(rates.recent.lock().unwrap().by_principal.len(), 1);
+        assert_eq!(rates.recent.lock().by_principal.len(), 1);
     }
 }

@@ -5,9 +5,10 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, Weak};
+use std::sync::{OnceLock, Weak};
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::receive_buffer::ReceiveBuffer;

@@ -2,9 +2,10 @@
 
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -232,7 +233,7 @@ impl Context {
     }
 
     fn logged_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.logged_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logged_at.lock()
     }
 
     pub(in crate::archive) fn is_finishing(&self) -> bool {
@@ -241,7 +242,7 @@ impl Context {
 
     /// Whether a failed upload may be followed by a deletion now. Each attempt may download a snapshot.
     pub(in crate::archive) fn may_reclaim(&self) -> bool {
-        let mut due = self.reclaim_due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.reclaim_due.lock();
         let is_due = self.clock.now() >= *due;
         if is_due {
             *due = self.clock.now() + REPEAT_INTERVAL;
@@ -278,7 +279,7 @@ impl Context {
     }
 
     fn stored(&self) -> MutexGuard<'_, (u64, Instant)> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stored.lock()
     }
 }
 

@@ -27,10 +27,11 @@ mod resumable;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -180,11 +181,11 @@ impl CallLinks {
     }
 
     fn outgoing(&self) -> MutexGuard<'_, BTreeMap<(usize, NodeId), Arc<Link>>> {
-        self.outgoing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outgoing.lock()
     }
 
     fn incoming(&self) -> MutexGuard<'_, BTreeMap<(NodeId, u128), mpsc::Sender<Halves>>> {
-        self.incoming.lock().unwrap_or_else(PoisonError::into_inner)
+        self.incoming.lock()
     }
 }
 

@@ -5,9 +5,10 @@
 //! leader never answers in its place: the library would take that for a sign of the follower, and extend its lease.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use openraft::raft::AppendResult;
+use parking_lot::Mutex;
 
 use crate::consensus::raft_types::Types;
 
@@ -21,12 +22,12 @@ pub(crate) struct NoticeReceiver(Arc<Mutex<VecDeque<bool>>>);
 impl NoticeReceiver {
     /// Takes the next request of the lane.
     pub(crate) fn received(&self, is_notice: bool) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(is_notice);
+        self.0.lock().push_back(is_notice);
     }
 
     /// Takes the library's next answer; true if the leader needs it.
     pub(crate) fn is_needed(&self, answer: &AppendResult<Types>) -> bool {
-        let is_notice = self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+        let is_notice = self.0.lock().pop_front();
         is_notice != Some(true) || answer.is_err()
     }
 }

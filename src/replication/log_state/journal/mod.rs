@@ -14,8 +14,9 @@ pub(super) mod tests;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 pub use self::excerpt::{Excerpt, Selected};
@@ -386,6 +387,6 @@ impl Journal {
     }
 
     fn lock(&self) -> MutexGuard<'_, Ring> {
-        self.ring.lock().expect("no code that can panic runs under the ring's lock")
+        self.ring.lock()
     }
 }

@@ -19,10 +19,11 @@ pub(crate) use self::cluster_commands::Basis;
 pub use self::session_proposer::{NumberedCommand, SessionProposer};
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -238,7 +239,7 @@ impl Pending {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().expect("no code that can panic runs under the table's lock")
+        self.table.lock()
     }
 }
 

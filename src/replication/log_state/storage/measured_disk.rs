@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use quorate_storage::disk::{Disk, DiskFile, OpenMode};
 use tokio::time::Instant;
@@ -24,7 +26,7 @@ pub(crate) struct Flushes {
 impl Flushes {
     /// The shorter duration of the last two: a single slow flush says nothing of the disk.
     pub(crate) fn usual(&self) -> Duration {
-        let [older, newer] = *self.took.lock().unwrap_or_else(PoisonError::into_inner);
+        let [older, newer] = *self.took.lock();
         older.min(newer)
     }
 
@@ -46,7 +48,7 @@ impl Flushes {
         let flushed = flush();
         self.lock().remove(&number);
         let took = flushed.map(|()| clock.since(started))?;
-        let mut last = self.took.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.took.lock();
         let [_, newer] = *last;
         *last = [newer, took];
         Ok(took)
@@ -54,7 +56,7 @@ impl Flushes {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
         // Every change under the lock is complete.
-        self.begun.lock().unwrap_or_else(PoisonError::into_inner)
+        self.begun.lock()
     }
 }
 

@@ -13,12 +13,13 @@ pub(crate) mod early_checks;
 mod proofs;
 pub(crate) mod sharing;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use argon2::password_hash::{self, Output, PasswordHash, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use self::proofs::{Proof, Proofs};
@@ -262,7 +263,7 @@ fn in_memory<T>(free: &Mutex<Vec<Vec<Block>>>, compute: impl FnOnce(&mut Vec<Blo
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Whether a password can be checked against this hash, and in a time and memory that the node can spare.

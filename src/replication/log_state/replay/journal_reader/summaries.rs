@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::log_state::journal::Block;
 use crate::log_state::journal::filter::{Key, keys_of};
@@ -82,7 +84,7 @@ impl Summaries {
         generation: u64,
         budget: &ReaderBudget,
     ) {
-        let _adding = self.adding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _adding = self.adding.lock();
         let mut summaries = BTreeMap::clone(&self.of_generation(generation));
         let start = covering(&summaries, entries.start).map_or(entries.start, |it| it.entries.end);
         let later = summaries.range(start..).next().map_or(u64::MAX, |(first, _)| *first);
@@ -111,7 +113,7 @@ impl Summaries {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

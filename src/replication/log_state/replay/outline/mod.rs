@@ -30,9 +30,10 @@ pub(crate) mod transfer;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 pub(crate) use self::files::remove_files;
@@ -231,7 +232,7 @@ impl Outline {
     /// Removes the obsolete files, and writes the sealed chunks. Blocks on the disk.
     fn write(&self) -> io::Result<()> {
         let Some(files) = self.0.files.get() else { return Ok(()) };
-        let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.0.writing.lock();
         loop {
             let mut chunks = self.lock();
             // Removals come first, since a new file may get the name of an obsolete one.
@@ -332,7 +333,7 @@ impl Outline {
     }
 
     fn lock(&self) -> MutexGuard<'_, Chunks> {
-        self.0.chunks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.chunks.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The limits on the backups that a node sends at once.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -47,7 +48,7 @@ impl BackupSlots {
         principal: &Arc<str>,
         now: Instant,
     ) -> Result<mpsc::Receiver<PartRequest>, NoSlot> {
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.0.lock();
         slots.retain(|slot| slot.session != session && !slot.transfer.is_closed());
         let is_own = |slot: &Slot| slot.principal == *principal;
         let is_stalled = |slot: &Slot| now >= slot.used + STALLED_AFTER;
@@ -69,7 +70,7 @@ impl BackupSlots {
         session: SessionId,
         now: Instant,
     ) -> Option<mpsc::Sender<PartRequest>> {
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.0.lock();
         let slot = slots.iter_mut().find(|slot| slot.session == session)?;
         slot.used = now;
         Some(slot.transfer.clone())
