@@ -11,26 +11,29 @@ from __future__ import annotations
 import argparse
 import re
 import shutil
-import signal
 import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "released/lib"))
-from drill_devices import LOGIN, VARIANTS, Fleet  # noqa: E402
-from drill_features import Credentials, Locks, Oracle, Policies, RemoteLink, Transactions, UndoneRemoval, values  # noqa: E402
-from drill_manual import manual_command, manual_script, shell  # noqa: E402
-from drill_queues import Queues  # noqa: E402
-from kit import Cluster, empty_directory, kill_all, say, wait  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from drill_devices import LOGIN, VARIANTS, Fleet
+from drill_features import Credentials, Locks, Oracle, Policies, RemoteLink, Transactions, UndoneRemoval, values
+from drill_manual import manual_command, manual_script, shell
+from drill_queues import Queues
+
+from testkit.cluster import Cluster
+from testkit.reporting import empty_directory, say
+from testkit.waiting import wait
 
 USAGE = 2
 
 
 def lose_disks(cluster: Cluster) -> None:
     """Only the files that the manual tells operators to save survive, and the text logs for a diagnosis."""
-    cluster.stop(how=signal.SIGKILL)
+    cluster.kill()
     for name in cluster.names:
         home, saved = Path(cluster.directory, name), Path(cluster.directory, "saved", name)
         saved.mkdir(0o700, parents=True)
@@ -52,11 +55,9 @@ def start_restored(cluster: Cluster) -> None:
 class Drill:
     def __init__(self, program: str, scratch: Path, port: int, clients: ExitStack) -> None:
         self.store, self.clients, self.oracle = scratch / "production/backups", clients, Oracle()
-        backup = f'\n[backup]\nurl = "{self.store}"\ninterval = "200ms"\nsnapshot_interval = "8s"\n'
-        self.production = Cluster(program, str(scratch / "production"), port, extra=backup + 'name = "production"\n')
-        self.clone = Cluster(program, str(scratch / "clone"), port + 30, 1, backup + 'name = "staging"\n')
-        self.remote = Cluster(program, str(scratch / "remote"), port + 40, 1)
-        self.clusters = [self.production, self.clone, self.remote]
+        self.production = Cluster(program, scratch / "production", port)
+        self.clone = Cluster(program, scratch / "clone", port + 30, 1)
+        self.remote = Cluster(program, scratch / "remote", port + 40, 1)
         context = (self.production, self.oracle, clients)
         self.locks = Locks(*context)
         self.queues = Queues(*context)
@@ -72,15 +73,16 @@ class Drill:
         self.commands_in_files: dict[str, list[str]] = {}
 
     def start(self, devices: int) -> None:
-        for cluster in self.clusters:
-            cluster.create()
-        shutil.copy(Path(self.production.directory, "admin.password"), self.clone.directory)
+        backup = f'\n[backup]\nurl = "{self.store}"\ninterval = "200ms"\nsnapshot_interval = "8s"\n'
+        self.production.create(backup + 'name = "production"\n')
+        self.clone.create(backup + 'name = "staging"\n', self.production.password())
+        self.remote.create()
         for cluster in (self.production, self.remote):
             cluster.start()
             cluster.ready()
         self.first_id = self.production.status()["cluster_id"]
         self.production.run("topics", "set", "greeting", "hello", "--add", "string")
-        self.production.run("security", "apply", "-", text=f'add principal "{LOGIN[0]}" "{LOGIN[1]}" ["TOPIC_CONTROL"]')
+        self.production.apply(f'add principal "{LOGIN[0]}" "{LOGIN[1]}" ["TOPIC_CONTROL"]')
         self.fleet = Fleet(self.production, self.oracle, devices)
         self.fleet.send("before a snapshot")
         entry = self.mark(self.production)
@@ -161,7 +163,7 @@ class Drill:
         self.restore(self.first_id, f"--at {self.point}")
         self.check(0, "after the restore")
         leader = production.status()["leader"]
-        production.stop(leader, how=signal.SIGKILL)
+        production.kill(leader)
         wait("another leader", lambda: production.status()["leader"] in production.running)
         # Commands take longer while a node is down.
         if not is_full:
@@ -174,7 +176,7 @@ class Drill:
         self.restore(second_id)
         self.check(2, "after a restore of the restored cluster")
         self.oracle.equal("the number of different states", 1, len(production.hashes()))
-        production.stop(how=signal.SIGKILL)
+        production.kill()
 
     def restore_elsewhere(self) -> None:
         self.restore_clone(self.store, "--cluster", self.first_id, "--at", str(self.point))
@@ -200,14 +202,12 @@ def main() -> None:
         program = scratch / "quorate"
         program.symlink_to(options.program.resolve())
         drill = Drill(str(program), scratch, options.port, clients)
-        try:
+        with drill.production, drill.clone, drill.remote:
             drill.start(VARIANTS * (30 if options.full else 3))
             drill.rehearse()
             drill.suffer_disaster()
             drill.recover(options.full)
             drill.restore_elsewhere()
-        finally:
-            kill_all(drill.clusters)
         drill.oracle.finish()
 
 

@@ -11,10 +11,13 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from drill_devices import LOGIN
+from drill_devices import connect, disconnect
 from drill_manual import manual_command, shell
-from kit import PATIENCE, Cluster, Json, Tally, wait
-from mqtt_wire import V5, Client, message
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import Tally
+from testkit.waiting import PATIENCE_S, wait
 
 
 def values(cluster: Cluster, branch: str) -> dict[str, Json]:
@@ -23,11 +26,6 @@ def values(cluster: Cluster, branch: str) -> dict[str, Json]:
 
 def lines(*updates: Json) -> str:
     return "".join(json.dumps(update) + "\n" for update in updates)
-
-
-def write_secret(path: Path, text: str) -> None:
-    path.touch(0o600)
-    path.write_text(text)
 
 
 class Oracle(Tally):
@@ -44,7 +42,7 @@ class Feature(ABC):
 
     def spawn(self, group: str, *arguments: str) -> subprocess.Popen[str]:
         """Starts a client that runs until its input ends, or until the disks are lost."""
-        command = [self.cluster.program, group, "--profile", self.cluster.profile, *arguments]
+        command = [self.cluster.program, group, f"--profile={self.cluster.profile}", *arguments]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.cleanup.callback(process.wait)
         self.cleanup.callback(process.kill)
@@ -73,10 +71,8 @@ class Credentials(Feature):
         self.oracle.equal("the logins at first", set(self.logins), self.accepted())
 
     def add_login(self, label: str, secret: str, settings: str) -> None:
-        write_secret(Path(self.cluster.directory, label), secret)
-        addresses = [f"127.0.0.1:{self.cluster.port + 10 * at}" for at in range(self.cluster.count)]
-        self.logins[label] = Path(self.cluster.directory, f"{label}.toml")
-        self.logins[label].write_text(f'addresses = {addresses}\nca = "ca.pem"\n{settings}\n')
+        self.cluster.write_secret(label, secret)
+        self.logins[label] = self.cluster.write_profile(f"{label}.toml", settings)
 
     def add_password(self, label: str, name: str, *options: str) -> None:
         self.add_login(label, label, f'principal = "{name}"\npassword_file = "{label}"')
@@ -89,7 +85,7 @@ class Credentials(Feature):
         return {
             label
             for label, profile in self.logins.items()
-            if self.run("topics", "get", "greeting", profile=str(profile), code=None)
+            if self.run("topics", "get", "greeting", profile=profile, code=None)
         }
 
     def after(self) -> None:
@@ -116,7 +112,7 @@ class Locks(Feature):
         self.highest = max(self.highest, token)
 
     def after(self) -> None:
-        self.holder.communicate(timeout=PATIENCE)
+        self.holder.communicate(timeout=PATIENCE_S)
         self.acquire(self.cluster)
 
     def check(self) -> None:
@@ -143,7 +139,7 @@ class Transactions(Feature):
             {"set": f"sales/orders/{self.orders}", "value": {"number": self.orders}, "ifMissing": True},
             {"set": "sales/stock", "value": 99 - self.orders, "ifVersion": version},
         ]
-        return "applied" in self.run("topics", "transact", "-", text=lines({"steps": steps}), code=None)
+        return "applied" in self.run("topics", "transact", "-", stdin=lines({"steps": steps}), code=None)
 
     def sell(self) -> None:
         self.oracle.equal("an order with the known version", True, self.order(self.version))
@@ -193,8 +189,8 @@ class RemoteLink(Feature):
             folder = Path(self.cluster.directory, name, "remotes")
             folder.mkdir(exist_ok=True)
             shutil.copy(Path(self.remote.directory, "ca.pem"), folder / "paris.pem")
-            write_secret(folder / "paris.password", self.remote.admin())
-        address = f"127.0.0.1:{self.remote.port}"
+            self.cluster.write_secret(f"{name}/remotes/paris.password", self.remote.password())
+        address = self.remote.address("client")
         self.run("remotes", "put", "paris", "--address", address, "--select", "?prices//", "--principal", "admin")
         self.check()
 
@@ -222,7 +218,7 @@ class UndoneRemoval(Feature):
         self.count = self.EVENTS
         self.add_series()
         self.run(
-            "topics", "load", "-", "--typed", text=lines(*(self.READING | {"value": n} for n in range(self.count)))
+            "topics", "load", "-", "--typed", stdin=lines(*(self.READING | {"value": n} for n in range(self.count)))
         )
         self.run("topics", "set", "shop/document", self.DOCUMENT, "--add", "json")
         self.run(
@@ -230,7 +226,7 @@ class UndoneRemoval(Feature):
             "load",
             "-",
             "--typed",
-            text=lines({"topic": "shop/controls", "type": "string", "value": self.CONTROLS}),
+            stdin=lines({"topic": "shop/controls", "type": "string", "value": self.CONTROLS}),
         )
         self.times = [event["time"] for event in self.events()]
         self.oracle.equal("the events before the removal", self.EVENTS, len(self.times))
@@ -245,8 +241,8 @@ class UndoneRemoval(Feature):
             self.undo()
         finally:
             stopped.set()
-            thread.join(PATIENCE)
-        summary = json.loads(publisher.communicate(timeout=PATIENCE)[0])
+            thread.join(PATIENCE_S)
+        summary = json.loads(publisher.communicate(timeout=PATIENCE_S)[0])
         self.oracle.equal("the publisher's events", self.count - self.EVENTS, summary["acknowledged"])
         self.check()
 
@@ -256,12 +252,12 @@ class UndoneRemoval(Feature):
 
     def publish(self, publisher: subprocess.Popen[str], stopped: threading.Event) -> None:
         """The MQTT messages are not retained, and must not count as removals."""
-        device = Client(self.cluster.mqtt("n2"), V5, "door", LOGIN)
+        device = connect(self.cluster.port("mqtt", "n2"), "door")
         while not stopped.wait(0.02):
-            device.publish(message("shop/door", "open", 1))
+            device.publish("shop/door", "open")
             print(json.dumps(self.READING | {"value": self.count}), file=publisher.stdin, flush=True)
             self.count += 1
-        device.close()
+        disconnect(device)
 
     def undo(self) -> None:
         def follow(start: str) -> str:
@@ -288,11 +284,11 @@ class UndoneRemoval(Feature):
     def check_values(self) -> None:
         """MQTT delivers the stored bytes."""
         for topic, expected in [("shop/document", self.DOCUMENT), ("shop/controls", self.CONTROLS)]:
-            reader = Client(self.cluster.mqtt(next(iter(self.cluster.running))), V5, "reader", LOGIN)
+            reader = connect(self.cluster.port("mqtt", next(iter(self.cluster.running))), "reader")
             reader.subscribe(topic, 0)
-            found = reader.receive()[1]["payload"]
+            found = reader.message().payload.decode()
             self.oracle.equal(f"{topic} is exact: {found[:40]!r}", True, found == expected)
-            reader.close()
+            disconnect(reader)
 
     def check(self) -> None:
         self.check_values()

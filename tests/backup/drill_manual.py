@@ -5,7 +5,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from kit import PATIENCE, Cluster
+from testkit.cluster import Cluster
+from testkit.waiting import PATIENCE_S
 
 PAGES = Path(__file__).resolve().parents[2] / "docs/operate"
 
@@ -25,11 +26,11 @@ def shell(cluster: Cluster, script: str, code: int = 0, **variables: str) -> str
     done = subprocess.run(
         ["bash", "-eo", "pipefail", "-c", script],
         cwd=cluster.directory,
-        env={"PATH": path, "QUORATE_PROFILE": cluster.profile, **variables},
+        env={"PATH": path, "QUORATE_PROFILE": str(cluster.profile), **variables},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=PATIENCE * 2,
+        timeout=PATIENCE_S * 2,
     )
     if done.returncode != code:
         raise RuntimeError(f"{script}: exit code {done.returncode}, not {code}\n{done.stdout[-2000:]}")

@@ -8,7 +8,9 @@ from base64 import b64encode
 
 from drill_devices import LOGIN
 from drill_features import Feature, lines
-from kit import PATIENCE, Json
+
+from testkit.exact_json import Json
+from testkit.waiting import PATIENCE_S
 
 # Each check works off one queue, so the jobs of the others must survive the next failure too.
 NAMES = ("first", "second", "third")
@@ -89,14 +91,14 @@ class Queues(Feature):
         steps = [job | {"publish": f"jobs/{name}/{job['path']}"} for name in NAMES for job in jobs]
         for step in steps:
             del step["path"]
-        self.run("topics", "transact", "-", text=lines({"steps": steps}))
+        self.run("topics", "transact", "-", stdin=lines({"steps": steps}))
 
     def listed(self, *fields: str) -> dict[str, Json]:
         return {it["name"]: {field: it[field] for field in fields} for it in self.cluster.json("queues", "list")}
 
     def post(self, name: str, verb: str, **body: Json) -> Json:
-        url = f"http://127.0.0.1:{self.cluster.web(next(iter(self.cluster.running)))}/v1/queues/{name}/{verb}"
+        url = f"http://{self.cluster.address('web', next(iter(self.cluster.running)))}/v1/queues/{name}/{verb}"
         headers = {"Authorization": f"Basic {b64encode(':'.join(LOGIN).encode()).decode()}"}
         request = urllib.request.Request(url, json.dumps(body).encode(), headers | {"Content-Type": "application/json"})
-        with urllib.request.urlopen(request, timeout=PATIENCE) as answer:
+        with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
             return json.load(answer)

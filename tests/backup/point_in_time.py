@@ -13,20 +13,24 @@ import gzip
 import json
 import random
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-import urllib.request
 import zlib
+from http.client import HTTPException
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "released/lib"))
-from kit import PATIENCE, Cluster, Json, Tally, empty_directory, kill_all, say, wait  # noqa: E402
-from s3_store import HeldUpload, S3Store  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from s3_store import HeldUpload, S3Store
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import Tally, empty_directory, say
+from testkit.waiting import PATIENCE_S, wait
 
 USAGE, DAMAGED = 2, 73
 
@@ -39,7 +43,7 @@ class Load:
         self.hashes: dict[int, str] = {}
         self.written = 0
         self.stopped = threading.Event()
-        command = [cluster.program, "topics", "--profile", cluster.profile, "load", "-", "--json"]
+        command = [cluster.program, "topics", f"--profile={cluster.profile}", "load", "-", "--json"]
         self.loader = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.threads = [
             threading.Thread(target=self.write, args=[rate], daemon=True),
@@ -59,11 +63,9 @@ class Load:
 
     def observe(self) -> None:
         while not self.stopped.wait(0.1):
-            port = self.cluster.http(random.choice(self.cluster.names))
             try:
-                with urllib.request.urlopen(f"http://127.0.0.1:{port}/status", timeout=2) as page:
-                    status = json.load(page)
-            except OSError:  # The node has been killed.
+                status = json.loads(self.cluster.monitoring("/status", random.choice(self.cluster.names), timeout=2))
+            except (OSError, HTTPException, ValueError):  # The node has been killed.
                 continue
             for node in status.get("nodes", []):
                 # A restarted node reports old entries while it replays its log.
@@ -74,8 +76,8 @@ class Load:
         """Returns the number of acknowledged updates."""
         self.stopped.set()
         for thread in self.threads:
-            thread.join(PATIENCE)
-        return json.loads(self.loader.communicate(timeout=PATIENCE)[0])["acknowledged"]
+            thread.join(PATIENCE_S)
+        return json.loads(self.loader.communicate(timeout=PATIENCE_S)[0])["acknowledged"]
 
 
 class Check(Tally):
@@ -87,7 +89,7 @@ class Check(Tally):
 
     def command(self, *arguments: str, stdin: bytes = b"") -> tuple[int, str, str]:
         done = subprocess.run(
-            [self.cluster.program, *arguments], input=stdin, capture_output=True, timeout=PATIENCE * 2
+            [self.cluster.program, *arguments], input=stdin, capture_output=True, timeout=PATIENCE_S * 2
         )
         return done.returncode, done.stdout.decode(), done.stderr.decode()
 
@@ -123,7 +125,7 @@ class Check(Tally):
         self.store.held = upload
         wait(f"an upload of {upload.suffix}", upload.arrived.is_set)
         leader = wait("a leader", lambda: self.cluster.status()["leader"])
-        self.cluster.stop(leader, how=signal.SIGKILL)
+        self.cluster.kill(leader)
         self.cluster.start(leader)
         self.cluster.ready(leader)
         # An object that arrives only now overlaps with those of the next leader.
@@ -158,7 +160,7 @@ class Check(Tally):
     def undo_a_removal(self) -> None:
         run, read = self.cluster.run, self.cluster.json
         # A removal of so many topics takes several commands.
-        run("topics", "load", "-", text="".join(f'{{"topic":"shop/many/{n}","value":{n}.50}}\n' for n in range(1_100)))
+        run("topics", "load", "-", stdin="".join(f'{{"topic":"shop/many/{n}","value":{n}.50}}\n' for n in range(1_100)))
         run("topics", "set", "shop/image", "AAH/", "--add", "binary")
         run("topics", "add", "shop/empty", "int64", "--property", "PRIORITY=high")
         run("topics", "add", "shop/prices", "double", "--property", "TIME_SERIES=true")
@@ -181,7 +183,7 @@ class Check(Tally):
         selection = ["?shop//", "--before", removal["position"], "--json"]
         lines = run("state", self.store.url, *selection)
         self.equal("the store and a node's log agree", True, lines == run("state", "n1", *selection, "--events"))
-        run("topics", "load", "-", text=lines)
+        run("topics", "load", "-", stdin=lines)
         wait("the branch is as before", lambda: branch() == before)
         events = [(event["time"], event["value"]["number"]) for event in read("topics", "series", "shop/prices")]
         self.equal("the time series", list(zip(times, ["2.5", "1.5"])), events)
@@ -254,10 +256,7 @@ class Check(Tally):
         cluster, at = self.cluster, str(max(self.hashes))
         expected = cluster.json("state", "n1", "--at", at)
         _, restored, _ = self.restore("--at", at)
-        for name in cluster.names:
-            for path in Path(cluster.directory, name).iterdir():
-                if not path.name.startswith("node."):
-                    shutil.rmtree(path) if path.is_dir() else path.unlink()
+        cluster.erase_data()
         home = Path(cluster.directory, "n1")
         (home / "restoring").mkdir()
         code, out, error = self.command("run", "--config", str(home / "node.toml"))
@@ -296,10 +295,10 @@ def main() -> None:
     )
     with empty_directory(tempfile.mkdtemp(prefix="quorate-backup-")) as scratch:
         say(f"seed {options.seed}, files in {scratch}")
-        cluster = Cluster(str(options.program.resolve()), str(scratch / "cluster"), options.port, extra=settings)
+        cluster = Cluster(options.program, scratch / "cluster", options.port)
         check = Check(cluster, store, scratch, options.seed)
-        try:
-            cluster.create()
+        with cluster:
+            cluster.create(settings)
             cluster.start()
             cluster.ready()
             check.run_faults(options.full)
@@ -309,8 +308,6 @@ def main() -> None:
             check.damage_objects()
             check.restore_from_a_pipe()
             check.start_a_restored_cluster()
-        finally:
-            kill_all([cluster])
         check.finish()
 
 

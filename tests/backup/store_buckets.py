@@ -10,9 +10,10 @@ import subprocess
 import time
 from dataclasses import replace
 
-from kit import PATIENCE, wait
 from store_proxy import Request, Response, refusal
 from store_scene import Scene
+
+from testkit.waiting import PATIENCE_S, wait
 
 RETENTION = (
     b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
@@ -153,9 +154,9 @@ def through_age(scene: Scene) -> None:
     scene.write(values)
 
     def shell(script: str) -> int:
-        variables = {**os.environ, "Q": scene.program, "QUORATE_PROFILE": cluster.profile}
+        variables = {**os.environ, "Q": scene.program, "QUORATE_PROFILE": str(cluster.profile)}
         command = ["bash", "-eo", "pipefail", "-c", script]
-        return subprocess.run(command, cwd=scene.directory, env=variables, timeout=PATIENCE).returncode
+        return subprocess.run(command, cwd=scene.directory, env=variables, timeout=PATIENCE_S).returncode
 
     scene.equal("age-keygen", 0, shell("age-keygen -o key; age-keygen -o wrong; age-keygen -y key > recipients"))
     scene.equal("the backup", 0, shell('"$Q" backup - | gzip | age -R recipients > whole'))

@@ -17,9 +17,10 @@ from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kit import PATIENCE, wait
 from store_proxy import Request, refusal
 from store_scene import Scene
+
+from testkit.waiting import PATIENCE_S, wait
 
 USAGE, DAMAGED = 2, 73
 
@@ -28,11 +29,11 @@ USAGE, DAMAGED = 2, 73
 def writers(scene: Scene, pause: float) -> Iterator[list[str]]:
     """Adds topics through each node until its connection ends. The list has the acknowledged topics."""
     acknowledged, stopped = [], threading.Event()
-    login = base64.b64encode(f"admin:{scene.cluster.admin()}".encode()).decode()
+    login = base64.b64encode(f"admin:{scene.cluster.password()}".encode()).decode()
     headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
 
     def write(node: str) -> None:
-        connection = http.client.HTTPConnection("127.0.0.1", scene.cluster.web(node), timeout=PATIENCE)
+        connection = http.client.HTTPConnection("127.0.0.1", scene.cluster.port("web", node), timeout=PATIENCE_S)
         with closing(connection), suppress(OSError, http.client.HTTPException):
             for number in itertools.count():
                 connection.request("PUT", f"/v1/topics/{node}/{number}", b"1", headers)
@@ -61,8 +62,7 @@ def expect_alarm(scene: Scene, node: str) -> None:
     with suppress(TimeoutError):
         wait("the lag rises", lambda: scene.metric("lag_seconds", node) >= 3, 15)
     scene.equal("the lag, up to 3 s", 3, min(3, scene.metric("lag_seconds", node)))
-    log = Path(scene.cluster.directory, node, "node.log").read_text()
-    scene.equal("the log has Q-151", True, "Q-151" in log)
+    scene.equal("the log has Q-151", True, "Q-151" in scene.cluster.log(node))
 
 
 def expect_calm(scene: Scene, node: str, seconds: float = 2.5) -> None:
@@ -205,7 +205,7 @@ def verify_during_expiry(scene: Scene) -> None:
 
     began = time.monotonic()
     with writers(scene, 0.05):
-        while time.monotonic() < began + (10 if races() else PATIENCE):
+        while time.monotonic() < began + (10 if races() else PATIENCE_S):
             scene.equal("the verdict", True, "intact" in cluster.run("backups", "verify", scene.url))
     scene.equal("an object expired during a verification", True, races() > 0)
 
@@ -226,7 +226,7 @@ def idle_cluster(scene: Scene) -> None:
 
     scene.await_upload()
     wait("the store proves an idle second", lambda: idle_ms() > 1_000)
-    cluster.stop(how=signal.SIGKILL)
+    cluster.kill()
     newest = scene.restore()
     later = datetime.fromisoformat(newest["time"]).timestamp() + 0.5
     found = scene.restore("--at", text(later))
@@ -242,15 +242,15 @@ def lone_snapshot(scene: Scene) -> None:
     scene.await_record()
 
     def mosquitto(program: str, options: str, lines: str = "") -> str:
-        address = ["-h", "127.0.0.1", "-p", str(cluster.mqtt("n1")), "-u", "admin", "-P", cluster.admin()]
+        address = ["-h", "127.0.0.1", "-p", str(cluster.port("mqtt")), "-u", "admin", "-P", cluster.password()]
         command = [program, *address, "-q", "2", "-t", "door/orders", *options.split()]
-        return subprocess.run(command, input=lines, capture_output=True, text=True, timeout=PATIENCE).stdout
+        return subprocess.run(command, input=lines, capture_output=True, text=True, timeout=PATIENCE_S).stdout
 
     orders = "".join(f"{number}\n" for number in range(10))
     mosquitto("mosquitto_sub", "-i door -c -E")
     mosquitto("mosquitto_pub", "-l", orders)
     cluster.run("cluster", "upload-snapshot")
-    cluster.stop(how=signal.SIGKILL)
+    cluster.kill()
     newest = max(store.glob("*/*.backup"))
     for path in set(store.glob("*/*")) - {newest}:
         path.unlink()

@@ -9,9 +9,11 @@ from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 
-from kit import say, wait
 from store_proxy import Request, Response, refusal
 from store_scene import Scene
+
+from testkit.reporting import say
+from testkit.waiting import wait
 
 OBJECTS, LATENCY, OUTAGE, SPEEDUP = 8_640, 0.04, 60, 8
 PAGE = 1_000

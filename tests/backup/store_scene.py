@@ -6,11 +6,14 @@ import json
 import os
 import re
 import shutil
-import urllib.request
 from pathlib import Path
 
-from kit import PATIENCE, Cluster, Json, Tally, wait
 from store_proxy import Proxy, Request, Response
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import Tally
+from testkit.waiting import PATIENCE_S, wait
 
 # Three nodes take ten ports each, and the proxy takes one.
 PORTS = 31
@@ -50,21 +53,20 @@ class Scene(Tally):
     def start(self, nodes: int = 1, program: str | None = None, **backup: str) -> Cluster:
         settings = {"url": self.url, "interval": "200ms", **backup}
         extra = "\n[backup]\n" + "".join(f'{key} = "{value}"\n' for key, value in settings.items())
-        self.cluster = Cluster(program or self.program, str(self.directory / "cluster"), self.port, nodes, extra)
-        self.cluster.create()
+        self.cluster = Cluster(program or self.program, self.directory / "cluster", self.port, nodes)
+        self.cluster.create(extra)
         self.cluster.start()
         self.cluster.ready()
         return self.cluster
 
     def metric(self, name: str, node: str = "n1") -> float:
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.cluster.http(node)}/metrics", timeout=PATIENCE) as page:
-            lines = page.read().decode().splitlines()
+        lines = self.cluster.monitoring("/metrics", node).splitlines()
         (value,) = (line.split()[-1] for line in lines if re.match(rf"quorate_backup_{name}\b", line))
         return float(value)
 
     def write(self, values: dict[str, Json], *options: str) -> None:
         lines = "".join(json.dumps({"topic": topic, "value": value}) + "\n" for topic, value in values.items())
-        self.cluster.run("topics", "load", "-", *options, text=lines, timeout=10 * PATIENCE)
+        self.cluster.run("topics", "load", "-", *options, stdin=lines, timeout=10 * PATIENCE_S)
 
     def await_upload(self) -> None:
         entry = max(node["applied_index"] or 0 for node in self.cluster.status()["nodes"])

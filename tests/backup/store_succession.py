@@ -32,14 +32,14 @@ def damaged_successor(scene: Scene) -> None:
     """The third cluster shows the removal in the second one, whose only snapshot is damaged."""
     store, cluster = scene.use_directory(), scene.start()
     for name in ("ann", "bob", "cy"):
-        cluster.run("security", "apply", "-", text=f'add principal "{name}" "a long password" ["CLIENT"]')
+        cluster.apply(f'add principal "{name}" "a long password" ["CLIENT"]')
     scene.await_upload()
     before = datetime.now(UTC).isoformat()
     time.sleep(0.1)
     scene.write({"later": 1})
     for name in ("ann", "bob"):
         succeed(scene)
-        cluster.run("security", "apply", "-", text=f'remove principal "{name}"')
+        cluster.apply(f'remove principal "{name}"')
     scene.await_upload()
     cluster.stop()
 
@@ -58,7 +58,7 @@ def damaged_successor(scene: Scene) -> None:
 def unproven_successor(scene: Scene) -> None:
     """Without its status, a successor looks like a clone. That matters only once it has withdrawn a credential."""
     store, cluster = scene.use_directory(), scene.start()
-    cluster.run("security", "apply", "-", text='add principal "ann" "a long password" ["CLIENT"]')
+    cluster.apply('add principal "ann" "a long password" ["CLIENT"]')
     scene.await_upload()
     before = datetime.now(UTC).isoformat()
     time.sleep(0.1)
@@ -69,7 +69,7 @@ def unproven_successor(scene: Scene) -> None:
         if has_removed:
             cluster.start()
             cluster.ready()
-            cluster.run("security", "apply", "-", text='remove principal "ann"')
+            cluster.apply('remove principal "ann"')
         scene.await_upload()
         cluster.stop()
         (second,) = set(store.glob("*/status.json")) - {first}
@@ -83,7 +83,7 @@ def repeated_file(scene: Scene) -> None:
     """The lineage determines the part of the QoS 2 packet identifiers that a cluster uses."""
     scene.use_directory()
     cluster = scene.start()
-    login = ["-h", "127.0.0.1", "-p", str(cluster.mqtt("n1")), "-u", "admin", "-P", cluster.admin()]
+    login = ["-h", "127.0.0.1", "-p", str(cluster.port("mqtt")), "-u", "admin", "-P", cluster.password()]
     subprocess.run(["mosquitto_sub", *login, "-i", "pump", "-c", "-q", "2", "-t", "pump", "-E"], check=True)
     scene.url = str(scene.directory / "monday.backup")
     cluster.run("backup", scene.url)

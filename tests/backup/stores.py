@@ -17,16 +17,18 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-RELEASED = Path(__file__).resolve().parents[1] / "released"
-sys.path.insert(0, str(RELEASED / "lib"))
-import store_buckets  # noqa: E402
-import store_leaders  # noqa: E402
-import store_release  # noqa: E402
-import store_succession  # noqa: E402
-from kit import empty_directory, kill_all, say  # noqa: E402
-from s3_store import S3Store  # noqa: E402
-from store_scene import PORTS, Scene  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+import store_buckets
+import store_leaders
+import store_release
+import store_succession
+from s3_store import S3Store
+from store_scene import PORTS, Scene
+
+from testkit.reporting import empty_directory, say
+
+LAST_PROGRAM = Path(__file__).resolve().parents[1] / "released/last-program"
 SHORT = [*store_leaders.CHECKS, *store_buckets.CHECKS, *store_succession.CHECKS]
 ALL: list[Callable[[Scene], None]] = [*SHORT, store_release.upgrade, store_release.one_day]
 
@@ -36,11 +38,12 @@ def run(check: Callable[[Scene], None], options: argparse.Namespace, scratch: Pa
     scene = Scene(str(options.program), str(options.released), scratch / check.__name__, port, options.port)
     try:
         check(scene)
-    except (Exception, SystemExit):
+    except Exception:
         traceback.print_exc()
         scene.differences += 1
     finally:
-        kill_all([scene.cluster] if scene.cluster else [])
+        if scene.cluster:
+            scene.cluster.kill()
     has_passed = scene.count > 0 and not scene.differences
     say(f"{check.__name__}: {'ok' if has_passed else 'FAILED'}, {scene.count} comparisons")
     return has_passed
@@ -62,7 +65,7 @@ def main() -> None:
     options = parser.parse_args()
     checks = [named[name] for name in options.only] if options.only else ALL if options.full else SHORT
     if not options.released and any(check not in SHORT for check in checks):
-        options.released = subprocess.check_output([RELEASED / "last-program"], text=True).strip()
+        options.released = subprocess.check_output([LAST_PROGRAM], text=True).strip()
     S3Store(options.port)
     with empty_directory(tempfile.mkdtemp(prefix="quorate-stores-")) as scratch:
         say(f"files in {scratch}")

@@ -11,9 +11,9 @@ import time
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(TESTS / "identity"), str(TESTS / "identity/edge")]
+sys.path[:0] = [str(TESTS), str(TESTS / "identity")]
 
-from crowds.nodes import Cluster, started  # noqa: E402
+from crowds.nodes import AppCluster, started
 
 # An unoptimised build under qemu needs more than half an hour for the flight data.
 PATIENCE_S = 3600
@@ -24,28 +24,25 @@ VIEWS = {
 }
 
 
-def restart(cluster: Cluster, node: int, program: str) -> None:
-    native = cluster.program
+def restart(cluster: AppCluster, node: str, program: str) -> None:
     cluster.kill(node)
-    cluster.program = program
-    cluster.start(node)
-    cluster.program = native
+    cluster.start(node, program=program)
 
 
-def await_equal_hashes(cluster: Cluster, step: str) -> None:
-    cluster.quorate("topics", "set", "step", step, "--add", "string")
-    entry = int(json.loads(cluster.quorate("topics", "get", "step", "--json"))["version"].split(".")[0])
+def await_equal_hashes(cluster: AppCluster, step: str) -> None:
+    cluster.run("topics", "set", "step", step, "--add", "string")
+    entry = int(json.loads(cluster.run("topics", "get", "step", "--json"))["version"].split(".")[0])
     deadline = time.monotonic() + PATIENCE_S
     while True:
-        status = json.loads(cluster.attempt(cluster.program, "cluster", "status", "--json").stdout or "{}")
+        status = json.loads(cluster.attempt("cluster", "status", "--json").stdout or "{}")
         hashes = [node.get("state_hash") for node in status.get("nodes", ())]
         if len(hashes) == 3 and all(hashes) and status["hash_index"] >= entry:
             break
-        assert time.monotonic() < deadline, f"{status}\n{cluster.log()}"
+        assert time.monotonic() < deadline, f"{status}\n{cluster.log_end()}"
         time.sleep(2)
     assert len(set(hashes)) == 1 and "Q-206" not in cluster.log(), status
     # A node that had received a peer's snapshot would have the same hash without having computed it.
-    assert not any(cluster.metric("snapshots_installed_total", node) for node in range(3))
+    assert not any(cluster.metric("snapshots_installed_total", node) for node in cluster.names)
     print(f"{step}: {status['nodes'][0]['topics']} topics, state hash {hashes[0]} on all nodes", flush=True)
 
 
@@ -54,18 +51,18 @@ def main(native: str, foreign: str) -> None:
         emulated = cluster.directory / "emulated"
         emulated.write_text(f'#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu {shlex.quote(foreign)} "$@"\n')
         emulated.chmod(0o700)
-        restart(cluster, 2, str(emulated))
+        restart(cluster, "n3", str(emulated))
         for name, view in VIEWS.items():
-            cluster.quorate("views", "put", name, view)
+            cluster.run("views", "put", name, view)
         await_equal_hashes(cluster, "started")
-        cluster.quorate("topics", "load", str(TESTS / "data/flights-2013-01.ndjson.gz"))
+        cluster.run("topics", "load", str(TESTS / "data/flights-2013-01.ndjson.gz"))
         for name in VIEWS:
-            assert cluster.quorate("topics", "list", f"?{name}//"), name
+            assert cluster.run("topics", "list", f"?{name}//"), name
         await_equal_hashes(cluster, "loaded")
-        cluster.quorate("cluster", "snapshot")
-        restart(cluster, 2, native)
+        cluster.run("cluster", "snapshot")
+        restart(cluster, "n3", native)
         await_equal_hashes(cluster, "moved from ARM64")
-        restart(cluster, 1, str(emulated))
+        restart(cluster, "n2", str(emulated))
         await_equal_hashes(cluster, "moved to ARM64")
 
 

@@ -1,37 +1,22 @@
 """A node reports to systemd that it is ready when /ready does, and not before. Needs a network namespace."""
 
-import http.client
 import socket
-import subprocess
 import sys
-import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-def start(stack: ExitStack, program: str, work: Path, number: int) -> tuple[subprocess.Popen[bytes], socket.socket]:
-    """Starts one of two nodes that create a cluster; gives it and the socket of its notifications."""
-    name, host = f"n{number}", f"127.0.0.{number}"
-    subprocess.check_output([program, "cert", "node", name, "--host", host, "--dir", work])
-    settings = work / f"{name}.toml"
-    settings.write_text(f"""
-        name = "{name}"
-        dir = "{name}"
-        client.listen = "{host}:7400"
-        peer.listen = "{host}:7401"
-        http.listen = "{host}:7402"
-        web.listen = "{host}:7403"
-        cluster = {{ seeds = ["127.0.0.1-2:7401"], expect = 2 }}
-        tls = {{ ca = "ca.pem", certificate = "{name}.pem", key = "{name}.key" }}
-        telemetry.log_filter = "error"
-    """)
+from testkit.cluster import Cluster
+
+
+def start(stack: ExitStack, cluster: Cluster, name: str) -> socket.socket:
+    """Starts a node, and gives the socket of its notifications."""
     listener = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
-    listener.bind(str(work / f"{name}.socket"))
-    environment = {"NOTIFY_SOCKET": listener.getsockname()}
-    node = subprocess.Popen([program, "run", "--config", settings], env=environment, stdout=subprocess.DEVNULL)
-    stack.enter_context(node)
-    stack.callback(node.kill)
-    return node, listener
+    listener.bind(str(cluster.directory / f"{name}.socket"))
+    cluster.variables[name]["NOTIFY_SOCKET"] = listener.getsockname()
+    cluster.start(name)
+    return listener
 
 
 def receives(listener: socket.socket, text: str, seconds: float = 60) -> bool:
@@ -46,23 +31,21 @@ def receives(listener: socket.socket, text: str, seconds: float = 60) -> bool:
 
 def main(program: str) -> None:
     with ExitStack() as stack:
-        work = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        subprocess.check_output([program, "cert", "ca", "--dir", work])
-        first, listener = start(stack, program, work, 1)
+        cluster = stack.enter_context(Cluster.temporary(program, 7400, 2))
+        cluster.create()
+        listener = start(stack, cluster, "n1")
         assert receives(listener, "STATUS=starting")
         assert not receives(listener, "READY=1", seconds=2), "ready without a quorum"
 
-        second, _ = start(stack, program, work, 2)
+        start(stack, cluster, "n2")
         assert receives(listener, "READY=1")
-        probe = http.client.HTTPConnection("127.0.0.1", 7402, timeout=10)
-        probe.request("GET", "/ready")
-        assert probe.getresponse().status == 200
+        assert cluster.is_ready("n1", timeout=10)
 
-        second.kill()
+        cluster.kill("n2")
         assert receives(listener, "STATUS=not ready: inquorate")
-        first.terminate()
+        cluster.running["n1"].terminate()
         assert receives(listener, "STOPPING=1")
-        assert first.wait(60) == 0
+        assert cluster.running["n1"].wait(60) == 0
     print("notifications: passed")
 
 

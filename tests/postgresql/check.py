@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(ROOT / folder) for folder in ("tests", "tests/identity", "tests/identity/edge")]
+sys.path[:0] = [str(ROOT / folder) for folder in ("tests", "tests/identity")]
 
-import psycopg  # type: ignore[import-not-found]  # noqa: E402
-from crowds.nodes import Cluster, started  # noqa: E402
-from psycopg.types.json import Jsonb  # type: ignore[import-not-found]  # noqa: E402
+import psycopg  # type: ignore[import-not-found]
+from crowds.nodes import AppCluster, started
+from psycopg.types.json import Jsonb  # type: ignore[import-not-found]
 
-from postgresql.server import PROGRAMS, started_postgres  # noqa: E402
+from postgresql.server import PROGRAMS, started_postgres
 
 NODES = 3
 ROUNDS = 10
@@ -38,7 +38,7 @@ Row = tuple[str, Any]
 class Example:
     """The commands of the guide, and the rows that must arrive."""
 
-    def __init__(self, cluster: Cluster, address: str, resources: ExitStack) -> None:
+    def __init__(self, cluster: AppCluster, address: str, resources: ExitStack) -> None:
         self.cluster = cluster
         self.database = resources.enter_context(psycopg.connect(address, autocommit=True))
         self.other = resources.enter_context(psycopg.connect(address))
@@ -48,12 +48,12 @@ class Example:
         (cluster.directory / "quorate").symlink_to(cluster.program)
         self.variables = os.environ | {
             "DATABASE": address,
-            "NODES": " ".join(f"http://127.0.0.1:{cluster.port('web_listen', node)}" for node in range(NODES)),
+            "NODES": " ".join(f"http://{cluster.address('web', node)}" for node in cluster.names),
             "HOME": str(cluster.directory),
             "PATH": f"{cluster.directory}:{PROGRAMS}:{Path(sys.executable).parent}:{os.environ['PATH']}",
             "PYTHONPATH": os.pathsep.join([str(ROOT / "clients/python"), *sys.path]),
             "PYTHONDONTWRITEBYTECODE": "1",
-            "QUORATE_PROFILE": str(cluster.directory / "client.toml"),
+            "QUORATE_PROFILE": str(cluster.profile),
         }
 
     def start(self, name: str, commands: str) -> None:
@@ -97,7 +97,7 @@ class Example:
         return int(self.ask("SELECT count(*) FROM inbox"))
 
     def queue(self) -> Any:
-        return json.loads(self.cluster.quorate("queues", "list", "--json"))
+        return json.loads(self.cluster.run("queues", "list", "--json"))
 
     def commit(self, paths: list[str], padding: str = "") -> None:
         rows = [(f"orders/{path}", [len(self.expected) + at, padding]) for at, path in enumerate(paths)]
@@ -136,7 +136,7 @@ def the_guide_works(example: Example) -> None:
     example.expected.append(("orders/17", {"total": 40}))
     example.check()
     options = f"--select ?orders// --workers DATABASE --ordered --lease 2s --max-jobs {JOBS_MAX}"
-    example.cluster.quorate("queues", "put", "orders", *options.split())
+    example.cluster.run("queues", "put", "orders", *options.split())
 
 
 def commits_arrive_once_and_in_order_through_kills(example: Example) -> None:
@@ -154,10 +154,10 @@ def commits_arrive_once_and_in_order_through_kills(example: Example) -> None:
         example.expected += late
         example.until(lambda: example.stored() > stored)
         if turn % 2:
-            node = example.cluster.leadership()[0] if turn % 4 == 1 else turn % NODES
+            node = example.cluster.leadership()[0] if turn % 4 == 1 else example.cluster.names[turn % NODES]
             example.cluster.kill(node)
             example.cluster.start(node)
-            example.until(lambda: all(map(example.cluster.is_ready, range(NODES))))
+            example.until(lambda: all(map(example.cluster.is_ready, example.cluster.names)))
         else:
             example.kill("relay", "worker")
             example.start("relay", RELAY)
@@ -203,7 +203,7 @@ def a_slot_that_goes_back_repeats_nothing(example: Example) -> None:
 
 def a_value_that_jsonb_refuses_becomes_a_dead_job(example: Example) -> None:
     for value, content_type in ((rb'"\u0000"', "application/json"), (b"\xff", "application/octet-stream")):
-        status, answer = example.cluster.request("backend", "POST", "/v1/topics/orders/odd", value, 0, content_type)
+        status, answer = example.cluster.request("backend", "POST", "/v1/topics/orders/odd", value, "n1", content_type)
         assert status < 300, answer
     example.commit(["odd"])
     example.check(dead=2)

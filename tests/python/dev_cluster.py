@@ -1,12 +1,8 @@
-"""A cluster of `quorate dev` for the tests of a class."""
+"""A cluster with the files and ports of `quorate dev`, for the tests of a class."""
 
 import asyncio
 import os
-import random
-import signal
-import subprocess
-import tempfile
-import time
+import threading
 import unittest
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
@@ -15,47 +11,45 @@ from typing import Any
 
 import quorate
 
+from testkit.cluster import Cluster
+from testkit.ports import free_ports
+
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = os.environ["QUORATE_PROGRAM"]
-BASE_PORT = int(os.environ.get("QUORATE_BASE_PORT") or random.randrange(20_000, 32_000, 100))
+BASE_PORT = int(os.environ.get("QUORATE_BASE_PORT") or free_ports(100))
 TEST_S = 300
+RESTART_DELAY_S = 2
 
 
-class Cluster:
-    def __init__(self, folder: str) -> None:
-        self.dir = Path(folder) / "quorate-dev"
-        self.urls = [f"http://127.0.0.1:{BASE_PORT + 10 * node + 3}" for node in range(3)]
+class ClientCluster(Cluster):
+    """The calls of an asynchronous test, which must not block its clients."""
 
-    def start(self) -> None:
-        output = self.dir.with_name("dev.txt")
-        with output.open("w") as file:
-            command = [PROGRAM, "dev", "--base-port", str(BASE_PORT), "--dir", str(self.dir)]
-            self.dev = subprocess.Popen(command, stdout=file, stderr=file)
-        deadline = time.monotonic() + 60
-        while "\nready" not in output.read_text():
-            assert self.dev.poll() is None and time.monotonic() < deadline, output.read_text()
-            time.sleep(0.05)
+    def __init__(self, program: str | Path, directory: str | Path, first_port: int, count: int) -> None:
+        super().__init__(program, directory, first_port, count)
+        self.urls = [f"http://{self.address('web', name)}" for name in self.names]
+        self.restarts: list[threading.Timer] = []
 
-    def stop(self) -> None:
-        self.dev.send_signal(signal.SIGINT)
-        self.dev.wait(60)
+    def __exit__(self, *details: object) -> None:
+        for restart in self.restarts:
+            restart.cancel()
+            restart.join()
+        super().__exit__(*details)
 
-    def signal(self, node: str, number: int) -> None:
-        os.kill(int((self.dir / node / "pid").read_text()), number)
+    def crash(self, name: str) -> None:
+        """Kills a node, and starts it again a moment later, as `quorate dev` does."""
+        self.kill(name)
+        self.restarts.append(threading.Timer(RESTART_DELAY_S, self.start, [name]))
+        self.restarts[-1].start()
 
     def connect(self, *urls: str, **options: Any) -> quorate.Opening[quorate.Client]:
-        login = {"principal": "admin", "password": (self.dir / "admin.password").read_text().strip()}
-        options = login | options
+        options = {"principal": "admin", "password": self.password()} | options
         return quorate.connect(*(urls or self.urls), **options)
 
     async def command(self, *words: str) -> str:
-        command = [PROGRAM, *words, "--profile", str(self.dir / "client.toml")]
-        return (await asyncio.to_thread(subprocess.check_output, command, timeout=60)).decode().strip()
+        return (await asyncio.to_thread(self.run, *words)).strip()
 
-    async def apply(self, script: str) -> None:
-        file = self.dir / "rules.txt"
-        file.write_text(script)
-        await self.command("security", "apply", str(file))
+    async def add_rules(self, script: str) -> None:
+        await asyncio.to_thread(self.apply, script)
 
 
 class Case(unittest.IsolatedAsyncioTestCase):
@@ -82,13 +76,14 @@ class Case(unittest.IsolatedAsyncioTestCase):
 
 
 class ClusterCase(Case):
-    cluster: Cluster
+    cluster: ClientCluster
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.cluster = Cluster(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.addClassCleanup(cls.cluster.stop)
+        cls.cluster = cls.enterClassContext(ClientCluster.temporary(PROGRAM, BASE_PORT))
+        cls.cluster.create()
         cls.cluster.start()
+        cls.cluster.ready()
 
 
 async def next_value(events: AsyncIterator[quorate.Event]) -> quorate.Event:

@@ -226,8 +226,8 @@ class Calls(ClusterCase):
     async def test_when_a_node_is_silent_everything_moves(self) -> None:
         async with self.client.subscribe("silent") as events, self.client.handle("silent") as requests:
             node = self.client._session.search.welcome["node"]
-            self.cluster.signal(node, signal.SIGSTOP)
-            self.addCleanup(self.cluster.signal, node, signal.SIGCONT)
+            self.cluster.running[node].send_signal(signal.SIGSTOP)
+            self.addCleanup(self.cluster.running[node].send_signal, signal.SIGCONT)
             async with asyncio.timeout(30):
                 self.assertEqual(await self.client.set("silent", 1, add=True), (await next_value(events)).version)
                 asking = asyncio.create_task(self.client.request("silent", 1))
@@ -252,10 +252,10 @@ class CutSession(Session):
 class Tls(ClusterCase):
     async def test_the_authority_of_the_cluster_is_needed(self) -> None:
         self.cluster.stop()
-        for file in self.cluster.dir.glob("n?/node.toml"):
-            file.write_text(file.read_text().replace("plain = true", ""))
+        self.cluster.configure(web_plain="false")
         self.cluster.start()
-        url, authority = self.cluster.urls[0].replace("http", "https"), self.cluster.dir / "ca.pem"
+        self.cluster.ready()
+        url, authority = self.cluster.urls[0].replace("http", "https"), self.cluster.directory / "ca.pem"
         with self.fails(0, "ca.pem"):
             await self.cluster.connect(url).__aenter__()
         # The default from Python 3.13 on.
@@ -263,5 +263,5 @@ class Tls(ClusterCase):
         strict.verify_flags |= ssl.VERIFY_X509_STRICT
         async with self.cluster.connect(url, tls=authority) as writer, self.cluster.connect(url, tls=strict) as reader:
             async with reader.subscribe("a") as events:
-                self.cluster.signal("n1", signal.SIGKILL)
+                self.cluster.crash("n1")
                 self.assertEqual(await writer.set("a", 1, add=True), (await next_value(events)).version)

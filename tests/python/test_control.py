@@ -149,7 +149,7 @@ class Control(ClusterCase):
             self.assertEqual(await self.client.set("pushed", 1, add=True), (await next_value(events)).version)
 
     async def test_an_authentication_handler_decides_also_after_a_lost_connection(self) -> None:
-        await self.cluster.apply('set authentication handlers ["system" "staff"]')
+        await self.cluster.add_rules('set authentication handlers ["system" "staff"]')
 
         async def serve(logins: quorate.Stream[quorate.LoginRequest]) -> None:
             async for login in logins:
@@ -208,10 +208,10 @@ class Control(ClusterCase):
             with self.assertRaises(TimeoutError):
                 await asyncio.wait_for(following(events), 0.1)
             node = self.client._session.search.welcome["node"]
-            self.cluster.signal(node, signal.SIGSTOP)
-            self.addCleanup(self.cluster.signal, node, signal.SIGCONT)
+            self.cluster.running[node].send_signal(signal.SIGSTOP)
+            self.addCleanup(self.cluster.running[node].send_signal, signal.SIGCONT)
             await self.client.add("after the failover")
-            self.cluster.signal(node, signal.SIGCONT)
+            self.cluster.running[node].send_signal(signal.SIGCONT)
             async with self.cluster.connect(properties={"floor": "2", "desk": "3"}, timeout=60) as third:
                 self.assertEqual(await following(events), ("opened", third.session_id))
                 self.assertEqual(await self.client.select_for("?news/", filter="has floor"), 2)

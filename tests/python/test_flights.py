@@ -7,7 +7,6 @@ import asyncio
 import gzip
 import json
 import os
-import signal
 import time
 from collections import Counter, deque
 from collections.abc import AsyncIterator
@@ -60,7 +59,7 @@ class Flights(ClusterCase):
             unanswered.append(asyncio.create_task(client.set(path, value, add=True)))
             if number in KILLS:
                 await asyncio.sleep(0.002)
-                self.cluster.signal(KILLS[number], signal.SIGKILL)
+                self.cluster.crash(KILLS[number])
             if len(unanswered) > UNANSWERED:
                 versions.append(await unanswered.popleft())
         versions += await asyncio.gather(*unanswered)

@@ -92,7 +92,7 @@ class Outages(RelayCase):
             await first.get("a")
 
     async def test_a_token_of_another_user_ends_the_client(self) -> None:
-        await self.cluster.apply('add principal "bob" "a long password" ["ADMINISTRATOR"]')
+        await self.cluster.add_rules('add principal "bob" "a long password" ["ADMINISTRATOR"]')
         tokens = {name: await self.cluster.command("security", "add-token", name) for name in ("admin", "bob")}
         user = ["admin"]
         self.enterContext(self.assertLogs("quorate", "WARNING"))

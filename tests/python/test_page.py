@@ -23,12 +23,12 @@ class Page(ClusterCase):
         self.assertEqual(len(examples), 20)
         for options in re.findall(r"\.connect\((.*?)\)", "".join([frame, *examples]), re.S):
             self.assertRegex(options, "renew_session=True, write_timeout=")
-        folder = self.cluster.dir.parent
+        folder = self.cluster.directory.parent
         (folder / "quorate").symlink_to(PROGRAM)
         environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
-        environment["QUORATE_PROFILE"] = str(self.cluster.dir / "client.toml")
+        environment["QUORATE_PROFILE"] = str(self.cluster.directory / "client.toml")
         [rule] = re.findall(r"`(set authentication handlers .*?)`", page)
-        asyncio.run(self.cluster.apply(rule))
+        self.cluster.apply(rule)
         [put] = re.findall(r"`quorate (queues put .*?)`", page)
         asyncio.run(self.cluster.command(*shlex.split(put)))
         for number, (example, output) in enumerate(zip(examples, outputs, strict=True)):
@@ -49,7 +49,9 @@ class Page(ClusterCase):
         await self.cluster.command("queues", "put", "readings", "--select", "?meters//")
         await self.cluster.command("topics", "set", "meters/7", "1250", "--add", "string")
         command = [sys.executable, "-c", example.replace("7404", str(BASE_PORT + 4))]
-        worker = await asyncio.create_subprocess_exec(*command, cwd=self.cluster.dir.parent, stdout=subprocess.PIPE)
+        worker = await asyncio.create_subprocess_exec(
+            *command, cwd=self.cluster.directory.parent, stdout=subprocess.PIPE
+        )
         try:
             while not re.search('"done":1,.*"name":"readings"', await self.cluster.command("queues", "list", "--json")):
                 self.assertIsNone(worker.returncode)

@@ -62,7 +62,7 @@ class Fixtures(unittest.TestCase):
 
 class Conversation(ClusterCase):
     async def test_a_node_answers_as_shown(self) -> None:
-        password = (self.cluster.dir / "admin.password").read_text().strip()
+        password = self.cluster.password()
         received = ""
         async with connect(
             url_of(self.cluster.urls[0]), subprotocols=[Subprotocol("quorate.json.1")], proxy=None

@@ -14,7 +14,7 @@ from dev_cluster import ClusterCase
 
 class Blocking(ClusterCase):
     def setUp(self) -> None:
-        self.password = (self.cluster.dir / "admin.password").read_text().strip()
+        self.password = self.cluster.password()
         self.client = self.enterContext(self.connect())
 
     def connect(self) -> quorate.sync.Client:

@@ -139,7 +139,7 @@ class Tokens(ClusterCase):
                 self.assertEqual([expiry > 0 for expiry in await self.expiries(client, "b")], [True] * 3)
 
     async def test_two_clients_serve_as_one_handler_and_name_the_owners_of_tokens(self) -> None:
-        await self.cluster.apply('set authentication handlers ["system" "app"]')
+        await self.cluster.add_rules('set authentication handlers ["system" "app"]')
 
         async def serve(logins: quorate.Stream[quorate.LoginRequest]) -> None:
             async for login in logins:

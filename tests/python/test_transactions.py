@@ -1,7 +1,6 @@
 """Transactions, and the batches in which subscribers receive them."""
 
 import asyncio
-import signal
 from typing import Any
 
 import quorate
@@ -19,7 +18,7 @@ def values(batch: list[quorate.Event]) -> list[Any]:
 
 class Transactions(ClusterCase):
     def test_a_blocking_client_applies_all_steps_or_none(self) -> None:
-        password = (self.cluster.dir / "admin.password").read_text().strip()
+        password = self.cluster.password()
         client = self.enterContext(quorate.sync.connect(*self.cluster.urls, principal="admin", password=password))
         client.transact([Set("shop/stock", 12, type="int64", add=True), Set("shop/cart", {"lamps": 1}, add=True)])
         [stock] = client.fetch("shop/stock")
@@ -90,7 +89,7 @@ class Transactions(ClusterCase):
 
                 sent = send(range(count // 2))
                 await sent[0]
-                self.cluster.signal(node, signal.SIGKILL)
+                self.cluster.crash(node)
                 await asyncio.gather(*sent, *send(range(count // 2, count)))
                 batches = events.batches()
                 for number in range(count + 1):

@@ -22,10 +22,10 @@ class WebTokens(ClusterCase):
         program = next(it for it in re.findall(r"```python\n(.*?)```", page, re.S) if "signing.pem" in it)
         rules = next(it for it in re.findall(r"```text\n(.*?)```", page, re.S) if "users/{$Principal}" in it)
         names: dict[str, Any] = {}
-        with contextlib.chdir(self.cluster.dir), contextlib.redirect_stdout(io.StringIO()) as statement:
+        with contextlib.chdir(self.cluster.directory), contextlib.redirect_stdout(io.StringIO()) as statement:
             await asyncio.to_thread(subprocess.check_call, command.split())
             exec(program, names)
-        await self.cluster.apply(rules + statement.getvalue())
+        await self.cluster.add_rules(rules + statement.getvalue())
         return names
 
     async def test_a_token_is_renewed_and_a_refused_one_is_explained(self) -> None:

@@ -5,13 +5,13 @@ import itertools
 import ssl
 
 import quorate
-from crowds.nodes import Cluster
+from crowds.nodes import AppCluster
 
 from queues.operating import Checks, connect, until
 from queues.receiver import Receiver, new_secret
 
 
-async def gone_pauses(cluster: Cluster, client: quorate.Client) -> None:
+async def gone_pauses(cluster: AppCluster, client: quorate.Client) -> None:
     with Receiver(cluster, 0) as receiver:
         receiver.answer = lambda _: (410, {})
         queue = await receiver.attach("gone", "--attempts 1")
@@ -26,7 +26,7 @@ async def gone_pauses(cluster: Cluster, client: quorate.Client) -> None:
         assert sorted(request.job["value"] for request in receiver.requests[1:]) == ["first", "second"]
 
 
-async def busy_uses_no_attempt(cluster: Cluster, client: quorate.Client) -> None:
+async def busy_uses_no_attempt(cluster: AppCluster, client: quorate.Client) -> None:
     # The first wait is longer than the pause that a node chooses by itself.
     answers = iter([(429, {"Retry-After": "2"}), (503, {}), (200, {})])
     with Receiver(cluster, 1) as receiver:
@@ -40,7 +40,7 @@ async def busy_uses_no_attempt(cluster: Cluster, client: quorate.Client) -> None
         assert [request.job["attempt"] for request in receiver.requests] == [1, 1, 1]
 
 
-async def failures_end_in_the_dead_list(cluster: Cluster, client: quorate.Client) -> None:
+async def failures_end_in_the_dead_list(cluster: AppCluster, client: quorate.Client) -> None:
     with Receiver(cluster, 2) as receiver:
         receiver.answer = lambda request: (500 if request.job["value"] == "bad" else 200, {})
         queue = await receiver.attach("failing", "--attempts 2 --ordered")
@@ -59,7 +59,7 @@ async def failures_end_in_the_dead_list(cluster: Cluster, client: quorate.Client
         assert ids == [dead["id"]] * 3, ids
 
 
-async def no_redirect_is_followed(cluster: Cluster, client: quorate.Client) -> None:
+async def no_redirect_is_followed(cluster: AppCluster, client: quorate.Client) -> None:
     statuses = ["301", "302", "303", "307", "308"]
     with Receiver(cluster, 3) as receiver, Receiver(cluster, 4) as elsewhere:
         receiver.answer = lambda request: (int(request.job["value"]), {"Location": elsewhere.url})
@@ -72,7 +72,7 @@ async def no_redirect_is_followed(cluster: Cluster, client: quorate.Client) -> N
         assert not elsewhere.connections
 
 
-async def secrets_rotate(cluster: Cluster, client: quorate.Client) -> None:
+async def secrets_rotate(cluster: AppCluster, client: quorate.Client) -> None:
     with Receiver(cluster, 5) as receiver:
         old, new = new_secret(), receiver.secret
         await receiver.attach("rotated", secrets=[old, new])
@@ -88,17 +88,19 @@ async def secrets_rotate(cluster: Cluster, client: quorate.Client) -> None:
     assert not any(secret.removeprefix("whsec_") in cluster.log() for secret in (old, new))
 
 
-async def https_needs_the_right_ca(cluster: Cluster, client: quorate.Client) -> None:
+async def https_needs_the_right_ca(cluster: AppCluster, client: quorate.Client) -> None:
     for arguments in (
         "-keyout ca.key -out ca.pem -subj /CN=company",
         "-keyout hook.key -out hook.pem -subj /CN=hook -CA ca.pem -CAkey ca.key"
         " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
     ):
-        cluster.run("openssl", *f"req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256 {arguments}".split())
+        cluster.run(
+            *f"req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256 {arguments}".split(), program="openssl"
+        )
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(cluster.directory / "hook.pem", cluster.directory / "hook.key")
     with Receiver(cluster, 6, tls) as receiver:
-        queue = await receiver.attach("private", "--attempts 1", ca=str(cluster.directory / "pki/ca.pem"))
+        queue = await receiver.attach("private", "--attempts 1", ca=str(cluster.directory / "ca.pem"))
         await client.publish("private/a", "value")
         await until("the node has refused the certificate", lambda: receiver.failed_handshakes)
         assert not receiver.requests
@@ -107,7 +109,7 @@ async def https_needs_the_right_ca(cluster: Cluster, client: quorate.Client) -> 
         await queue.expect_all_done(1)
 
 
-async def answers_decide(cluster: Cluster, is_full: bool) -> None:
+async def answers_decide(cluster: AppCluster, is_full: bool) -> None:
     """The cases mostly wait for the node's timers, so they run at the same time."""
     async with connect(cluster) as client, asyncio.TaskGroup() as tasks:
         for case in (

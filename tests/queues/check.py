@@ -15,13 +15,13 @@ from multiprocessing import Process
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-FOLDERS = ["tests", "tests/identity", "tests/identity/edge", "tests/mqtt/standard", "clients/python"]
+FOLDERS = ["tests", "tests/identity", "clients/python"]
 PACKAGES = Path(os.environ.get("QUORATE_MODULES", ROOT / "target/tools"), "python").resolve()
 sys.path[:1] = [*(str(ROOT / folder) for folder in FOLDERS), str(PACKAGES)]
 
-from crowds.nodes import started  # noqa: E402
+from crowds.nodes import started
 
-from queues import answers, full_queue, hostile_text, kills, mqtt_workers, outage, roles  # noqa: E402
+from queues import answers, full_queue, hostile_text, kills, mqtt_workers, outage, roles
 
 CHECKS = kills.CHECKS | outage.CHECKS | answers.CHECKS | full_queue.CHECKS | hostile_text.CHECKS | mqtt_workers.CHECKS
 CHECKS |= roles.CHECKS

@@ -5,12 +5,12 @@ import itertools
 from collections import Counter
 from contextlib import AsyncExitStack, closing
 
-import mqtt_packets as p
 import quorate
 from crowds.clients import QUOTA_EXCEEDED, Mqtt, Refused
-from crowds.nodes import Cluster
+from crowds.nodes import AppCluster
 
 from queues.operating import Checks, Queue, connect, in_lanes, until
+from testkit import mqtt_packets as p
 
 QUEUE_FULL = 733
 # No path contains the name, so a refusal that quotes a path does not pass for one that names the queue.
@@ -18,7 +18,7 @@ NAME = "billing"
 
 
 class Scene:
-    def __init__(self, cluster: Cluster, is_full: bool) -> None:
+    def __init__(self, cluster: AppCluster, is_full: bool) -> None:
         self.cluster, self.queue = cluster, Queue(cluster, NAME)
         self.publishers = cluster.users(2_000 if is_full else 200)
         # End users share a reserve of an eighth of the limit, which has to hold one job of each publisher.
@@ -108,7 +108,7 @@ class Scene:
         assert self.handled == self.accepted, (self.accepted - self.handled, self.handled - self.accepted)
 
 
-async def fillers_stop_nobody(cluster: Cluster, is_full: bool) -> None:
+async def fillers_stop_nobody(cluster: AppCluster, is_full: bool) -> None:
     scene = Scene(cluster, is_full)
     fillers = [f"filler{number}" for number in range(100)]
     for name in fillers:
@@ -132,7 +132,7 @@ async def fillers_stop_nobody(cluster: Cluster, is_full: bool) -> None:
         await scene.run_round("hundred", fillers, backend)
         for worker in workers:
             worker.cancel()
-    left = cluster.quorate("topics", "list", "?orders/new//", "--json")
+    left = cluster.run("topics", "list", "?orders/new//", "--json")
     assert not left, f"a refused publication has added a topic: {left}"
 
 

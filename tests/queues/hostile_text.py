@@ -3,7 +3,7 @@
 import json
 import sys
 
-from crowds.nodes import Cluster
+from crowds.nodes import AppCluster
 
 from queues.operating import Checks, Queue, connect
 from queues.receiver import Receiver
@@ -27,7 +27,7 @@ print(json.dumps([sys.argv[1:], dict(os.environ), sys.stdin.buffer.read().decode
 """
 
 
-async def text_stays_text(cluster: Cluster, is_full: bool) -> None:
+async def text_stays_text(cluster: AppCluster, is_full: bool) -> None:
     programs = Queue(cluster, "programs")
     await programs.command("put", "--select", "?hostile//")
     with Receiver(cluster) as receiver:

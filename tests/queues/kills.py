@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import quorate
-from crowds.nodes import MIB, Cluster
-from edge_nodes import PASSWORD
+from crowds.nodes import MIB, PASSWORD, AppCluster
 
 from queues.operating import Checks, Queue, connect, in_lanes, restart, until
+from testkit.cluster import Listener
 
-KINDS = {"curl": "web_listen", "paho": "mqtt_listen", "library": "web_listen"}
+KINDS: dict[str, Listener] = {"curl": "web", "paho": "mqtt", "library": "web"}
 SMALL_LOG = {f"log_{name}_bytes": "4MiB" for name in ("segment", "snapshot", "retain")}
 BALLAST_MIB_MAX = 400
 
@@ -21,13 +21,13 @@ BALLAST_MIB_MAX = 400
 class Workers:
     """One kind of worker, which is started again whenever it has been killed."""
 
-    def __init__(self, cluster: Cluster, kind: str) -> None:
+    def __init__(self, cluster: AppCluster, kind: str) -> None:
         self.cluster, self.kind, self.kills = cluster, kind, 0
         self.record = cluster.directory / f"{kind}.done"
         self.record.touch()
 
     async def run(self, lifetime: int) -> None:
-        ports = [str(self.cluster.port(KINDS[self.kind], node)) for node in range(self.cluster.count)]
+        ports = [str(self.cluster.port(KINDS[self.kind], node)) for node in self.cluster.names]
         with self.record.open("ab") as record:
             while True:
                 first = self.kills % len(ports)
@@ -53,11 +53,11 @@ class Workers:
         return set(map(int, self.record.read_text().split("\n")[:-1]))
 
 
-def segments(cluster: Cluster, nodes: Sequence[int]) -> set[Path]:
-    return {path for node in nodes for path in (cluster.directory / f"n{node + 1}").glob("log/*.seg")}
+def segments(cluster: AppCluster, nodes: Sequence[str]) -> set[Path]:
+    return {path for node in nodes for path in (cluster.directory / node).glob("log/*.seg")}
 
 
-async def purge(cluster: Cluster, client: quorate.Client, nodes: Sequence[int]) -> None:
+async def purge(cluster: AppCluster, client: quorate.Client, nodes: Sequence[str]) -> None:
     """Writes beside the queue until these nodes have deleted every file that their logs have now."""
     old = segments(cluster, nodes)
     assert len(old) >= len(nodes)
@@ -68,7 +68,7 @@ async def purge(cluster: Cluster, client: quorate.Client, nodes: Sequence[int]) 
     raise AssertionError(f"these segments were not purged: {old & segments(cluster, nodes)}")
 
 
-async def jobs_survive_kills(cluster: Cluster, is_full: bool) -> None:
+async def jobs_survive_kills(cluster: AppCluster, is_full: bool) -> None:
     count = 100_000 if is_full else 1_500
     backlog, *rounds = (range(part * count // 4, (part + 1) * count // 4) for part in range(4))
     queue = Queue(cluster, "jobs")
@@ -84,10 +84,10 @@ async def jobs_survive_kills(cluster: Cluster, is_full: bool) -> None:
             await in_lanes(32, (client.publish(f"jobs/{it % 100}", f"{it:128}", type="string") for it in numbers))
 
         # The follower can get the backlog only from a snapshot, and the others lose its entries too.
-        follower = (cluster.leadership()[0] + 1) % cluster.count
+        follower = cluster.others(cluster.leadership()[0])[0]
         cluster.kill(follower)
         await publish(backlog)
-        await purge(cluster, client, [node for node in range(cluster.count) if node != follower])
+        await purge(cluster, client, cluster.others(follower))
         await restart(cluster, follower)
         await until("the follower has a snapshot", lambda: cluster.metric("snapshots_installed_total", follower))
         await queue.expect(waiting=len(backlog))
@@ -95,13 +95,13 @@ async def jobs_survive_kills(cluster: Cluster, is_full: bool) -> None:
         running = [tasks.create_task(workers.run(count // 8)) for workers in kinds]
         await until("each kind has worked and was killed", lambda: all(workers.kills for workers in kinds))
         # Every node dies once, so at least one of them is the leader then.
-        for node, numbers in enumerate(rounds):
+        for node, numbers in zip(cluster.names, rounds, strict=True):
             publishing = tasks.create_task(publish(numbers))
             await until("the workers have reached the new jobs", lambda: done().intersection(numbers), 600)
             cluster.kill(node)
             await publishing
-            if node == 1:
-                await purge(cluster, client, [0, 2])
+            if node == "n2":
+                await purge(cluster, client, cluster.others(node))
             await restart(cluster, node)
         await until("each job was handled", lambda: len(done()) >= count, 600 if is_full else 60)
         await queue.expect_all_done(count)

@@ -3,33 +3,27 @@
 import asyncio
 from contextlib import closing
 
-import mqtt_packets as p
 from crowds.clients import Mqtt
-from crowds.nodes import Cluster
+from crowds.nodes import AppCluster
 
 from queues.operating import Checks, Queue, connect
+from testkit import mqtt_packets as p
 
 
 class Worker(Mqtt):
     """It acknowledges nothing by itself."""
 
     async def join(self, *queues: Queue, receive_max: int = 100) -> None:
-        await self.link.connect(self.cluster.port("mqtt_listen", self.node))
-        secret = self.cluster.secret(self.name)
-        await self.ask(p.connect("", user=self.name, password=secret, receive_max=receive_max), p.CONNACK)
+        await self.log_in(receive_max=receive_max)
         await self.link.send(p.subscribe(*((f"$share/{queue.name}/#", 1) for queue in queues)))
 
     async def job(self) -> p.Packet:
-        while True:
-            head = await self.link.take(2)
-            while head[-1] & 128:
-                head += await self.link.take(1)
-            packet = p.parse(head[0], await self.link.take(p.Reader(head[1:]).varint()), 5)
-            if packet.kind == p.PUBLISH:
-                return packet
+        while (packet := await self.next_packet()).kind != p.PUBLISH:
+            pass
+        return packet
 
 
-async def filled(cluster: Cluster, name: str, count: int, options: str = "") -> Queue:
+async def filled(cluster: AppCluster, name: str, count: int, options: str = "") -> Queue:
     queue = Queue(cluster, name)
     await queue.put(options)
     async with connect(cluster) as client:
@@ -38,7 +32,7 @@ async def filled(cluster: Cluster, name: str, count: int, options: str = "") -> 
     return queue
 
 
-async def full_window(cluster: Cluster) -> None:
+async def full_window(cluster: AppCluster) -> None:
     queues = [await filled(cluster, name, 1, "--lease=10m") for name in ("first", "second")]
     with closing(Worker(cluster, "backend")) as busy, closing(Worker(cluster, "backend")) as idle:
         await busy.join(*queues, receive_max=1)
@@ -47,7 +41,7 @@ async def full_window(cluster: Cluster) -> None:
         assert {held.topic, (await asyncio.wait_for(idle.job(), 20)).topic} == {"first/0", "second/0"}
 
 
-async def skipped_job(cluster: Cluster) -> None:
+async def skipped_job(cluster: AppCluster) -> None:
     queue = await filled(cluster, "skipping", 1, "--lease=3s")
     with closing(Worker(cluster, "backend")) as worker:
         await worker.join(queue)
@@ -60,7 +54,7 @@ async def skipped_job(cluster: Cluster) -> None:
                 await worker.link.send(p.ack(p.PUBACK, job.packet_id))
 
 
-async def withdrawn_role(cluster: Cluster) -> None:
+async def withdrawn_role(cluster: AppCluster) -> None:
     queue = await filled(cluster, "withdrawn", 1, "--lease=10m")
     with closing(Worker(cluster, "backend")) as worker:
         await worker.join(queue)
@@ -70,7 +64,7 @@ async def withdrawn_role(cluster: Cluster) -> None:
         await queue.expect(waiting=1, leased=0, done=0)
 
 
-async def mqtt_workers(cluster: Cluster, is_full: bool) -> None:
+async def mqtt_workers(cluster: AppCluster, is_full: bool) -> None:
     await asyncio.gather(full_window(cluster), skipped_job(cluster), withdrawn_role(cluster))
 
 

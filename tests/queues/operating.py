@@ -7,11 +7,12 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 import quorate
-from crowds.nodes import Cluster
-from edge_nodes import PASSWORD, PATIENCE_S
+from crowds.nodes import PASSWORD, AppCluster
+
+from testkit.waiting import PATIENCE_S
 
 # Each check runs against a new node with its own settings, or against `cluster_expect` nodes. It is told about --full.
-Checks = dict[str, tuple[Callable[[Cluster, bool], Awaitable[None]], dict[str, str]]]
+Checks = dict[str, tuple[Callable[[AppCluster, bool], Awaitable[None]], dict[str, str]]]
 STATES = ("waiting", "leased", "retrying", "delayed")
 
 
@@ -22,19 +23,19 @@ async def until(what: str, condition: Callable[[], object], patience_s: float = 
         await asyncio.sleep(0.05)
 
 
-def addresses(cluster: Cluster) -> list[str]:
-    return [f"http://127.0.0.1:{cluster.port('web_listen', node)}" for node in range(cluster.count)]
+def addresses(cluster: AppCluster) -> list[str]:
+    return [f"http://{cluster.address('web', node)}" for node in cluster.names]
 
 
-def connect(cluster: Cluster, name: str = "backend") -> quorate.Opening[quorate.Client]:
+def connect(cluster: AppCluster, name: str = "backend") -> quorate.Opening[quorate.Client]:
     if (secret := cluster.secret(name)) == PASSWORD:
         return quorate.connect(*addresses(cluster), principal=name, password=secret, timeout=PATIENCE_S)
     return quorate.connect(*addresses(cluster), token=secret, timeout=PATIENCE_S)
 
 
-async def restart(cluster: Cluster, node: int) -> None:
+async def restart(cluster: AppCluster, node: str) -> None:
     cluster.start(node)
-    await until(f"n{node + 1} is ready", lambda: cluster.is_ready(node))
+    await asyncio.to_thread(cluster.ready, node)
 
 
 async def in_lanes(lanes: int, calls: Iterable[Awaitable[object]]) -> None:
@@ -51,17 +52,17 @@ async def in_lanes(lanes: int, calls: Iterable[Awaitable[object]]) -> None:
 class Queue:
     """A queue that selects the branch with its name."""
 
-    def __init__(self, cluster: Cluster, name: str) -> None:
+    def __init__(self, cluster: AppCluster, name: str) -> None:
         self.cluster, self.name = cluster, name
 
     async def command(self, verb: str, *options: str) -> str:
-        return await asyncio.to_thread(self.cluster.quorate, "queues", verb, self.name, *options)
+        return await asyncio.to_thread(self.cluster.run, "queues", verb, self.name, *options)
 
     async def put(self, options: str = "") -> None:
         await self.command("put", "--select", f"?{self.name}//", "--workers", "BACKEND", *options.split())
 
     def figures(self) -> dict[str, Any]:
-        listed = map(json.loads, self.cluster.quorate("queues", "list", "--json").splitlines())
+        listed = map(json.loads, self.cluster.run("queues", "list", "--json").splitlines())
         return next(queue for queue in listed if queue["name"] == self.name)
 
     async def dead(self) -> list[Any]:

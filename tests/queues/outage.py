@@ -8,7 +8,7 @@ from contextlib import closing
 
 import quorate
 from crowds.clients import WebSocket
-from crowds.nodes import Cluster
+from crowds.nodes import AppCluster
 
 from queues.operating import Checks, connect, restart, until
 from queues.receiver import Receiver
@@ -27,12 +27,12 @@ async def write(client: quorate.Client, path: str, acknowledged: Values, stop: a
         await asyncio.sleep(WRITE_INTERVAL_S)
 
 
-async def kill_with_client(cluster: Cluster, node: int, acknowledged: Values) -> None:
+async def kill_with_client(cluster: AppCluster, node: str, acknowledged: Values) -> None:
     """The node stays down until the other nodes have removed the presence topic of its client."""
-    path = f"app/presence/n{node + 1}"
+    path = f"app/presence/{node}"
 
     def status() -> int:
-        return cluster.request("backend", "GET", f"/v1/topics/{path}", node=(node + 1) % cluster.count)[0]
+        return cluster.request("backend", "GET", f"/v1/topics/{path}", node=cluster.others(node)[0])[0]
 
     with closing(await WebSocket(cluster, "backend", node).log_in()) as client:
         specification = {"type": "string", "properties": {"REMOVAL": "when this session closes"}}
@@ -54,7 +54,7 @@ def arrived(receiver: Receiver) -> Values:
     return {path: [value for (_, value), _ in itertools.groupby(found)] for path, found in jobs.items()}
 
 
-async def values_survive_an_outage(cluster: Cluster, is_full: bool) -> None:
+async def values_survive_an_outage(cluster: AppCluster, is_full: bool) -> None:
     outage_s = 120 if is_full else 3
     acknowledged: Values = {f"app/values/{number}": [] for number in range(PATHS)}
     stop = asyncio.Event()
@@ -67,9 +67,9 @@ async def values_survive_an_outage(cluster: Cluster, is_full: bool) -> None:
             await receiver.await_requests(3 * PATHS)
             receiver.stop()
             start = time.monotonic()
-            for node in range(cluster.count):
+            for turn, node in enumerate(cluster.names, 1):
                 await kill_with_client(cluster, node, acknowledged)
-                await asyncio.sleep(start + outage_s * (node + 1) / cluster.count - time.monotonic())
+                await asyncio.sleep(start + outage_s * turn / cluster.count - time.monotonic())
             stop.set()
         count, before = sum(map(len, acknowledged.values())), len(receiver.requests)
         assert before < count / 2, "most values must be written during the outage"

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
-from crowds.nodes import Cluster
+from crowds.nodes import AppCluster
 from standardwebhooks.webhooks import Webhook, WebhookVerificationError
 
 from queues.operating import Queue, until
@@ -53,7 +53,7 @@ class Server(ThreadingHTTPServer):
 class Receiver:
     """`answer` chooses the status and the headers for a request with a valid signature."""
 
-    def __init__(self, cluster: Cluster, number: int = 0, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, cluster: AppCluster, number: int = 0, tls: ssl.SSLContext | None = None) -> None:
         self.cluster, self.port, self.tls = cluster, cluster.first_port + PORT_OFFSET + number, tls
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}/hook"
         self.secret = new_secret()
@@ -124,8 +124,8 @@ class Receiver:
     def write_files(self, queue: str, **settings: object) -> None:
         """Replaces each node's file in one step, because a node reads it at any time."""
         settings = {"url": self.url, "secrets": [self.secret]} | settings
-        for node in range(self.cluster.count):
-            draft = self.cluster.directory / f"n{node + 1}/webhooks/{queue}.draft"
+        for node in self.cluster.names:
+            draft = self.cluster.directory / f"{node}/webhooks/{queue}.draft"
             draft.parent.mkdir(exist_ok=True)
             draft.touch(0o600)
             draft.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))

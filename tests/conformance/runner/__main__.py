@@ -3,17 +3,18 @@
 import argparse
 import asyncio
 import os
-import random
 import signal
 import sys
 import tempfile
 import time
 from pathlib import Path
 
+from testkit.ports import free_ports
+
 from . import packages, table
-from .cluster import Cluster
 from .player import play
 from .scenario import Scenario, load
+from .stage import Stage
 
 
 def arguments() -> argparse.Namespace:
@@ -33,20 +34,20 @@ def arguments() -> argparse.Namespace:
 
 async def count_failures(scenarios: list[Scenario], drivers: dict[str, list[str]], program: Path, folder: Path) -> int:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
-    port = int(os.environ.get("QUORATE_BASE_PORT") or random.randrange(20_000, 32_000, 100))
-    cluster = Cluster(program, folder, port, list(drivers))
+    port = int(os.environ.get("QUORATE_BASE_PORT") or free_ports(100))
+    stage = Stage(program, folder, port, list(drivers))
     count = 0
     try:
-        await cluster.create()
+        await stage.create()
         for number, scenario in enumerate(scenarios):
             began = time.monotonic()
             chosen = {name: command for name, command in drivers.items() if name not in scenario.lacking}
-            failures = await play(scenario, f"s{number}", chosen, cluster)
+            failures = await play(scenario, f"s{number}", chosen, stage)
             verdict = "FAILED" if failures else "ok" if chosen else "skipped"
             print(f"{verdict:7} {time.monotonic() - began:5.1f} s  {scenario.feature}", *failures, sep="\n", flush=True)
             count += len(failures)
     finally:
-        await cluster.kill()
+        await stage.kill()
     return count
 
 
@@ -58,6 +59,8 @@ def main() -> None:
         sys.exit(f"no feature contains {options.k!r}")
     with tempfile.TemporaryDirectory(prefix="conformance-") as name:
         folder = Path(name)
+        # The command line records its restores there.
+        os.environ["XDG_STATE_HOME"] = name
         clients = options.client or packages.CLIENTS
         drivers = {client: packages.CLIENTS[client].install(folder, options) for client in clients}
         if count := asyncio.run(count_failures(chosen, drivers, options.program.resolve(), folder)):

@@ -5,9 +5,9 @@ import time
 from contextlib import AsyncExitStack
 from typing import Any
 
-from .cluster import Cluster
 from .driver import Driver
 from .scenario import Json, Scenario, fill, matches
+from .stage import Stage
 
 STEP_S = 30
 
@@ -15,10 +15,10 @@ STEP_S = 30
 class Player:
     """One driver's part in a scenario."""
 
-    def __init__(self, name: str, branch: str, cluster: Cluster) -> None:
+    def __init__(self, name: str, branch: str, stage: Stage) -> None:
         self.name = name
-        self.cluster = cluster
-        self.driver = Driver(cluster.folder / f"{name}.log")
+        self.stage = stage
+        self.driver = Driver(stage.folder / f"{name}.log")
         self.variables: Json = {"p": f"{branch}-{name}", "null": None}
         self.failure = ""
 
@@ -44,9 +44,9 @@ class Player:
     async def act(self, step: Json) -> None:
         match step:
             case {"call": name}:
-                defaults = self.cluster.connection(self.name, step.get("node", 1)) if name == "connect" else {}
+                defaults = self.stage.connection(self.name, step.get("node", 1)) if name == "connect" else {}
                 if "token_file" in step:
-                    step["token_file"] = str(self.cluster.folder / step["token_file"])
+                    step["token_file"] = str(self.stage.folder / step["token_file"])
                 self.driver.send({"client": "a"} | defaults | step)
                 if not step.get("background"):
                     self.judge(step, await self.driver.answers.get())
@@ -56,13 +56,13 @@ class Player:
                 for expected in events:
                     check(await self.driver.streams[stream].get(), expected)
             case {"run": words}:
-                self.judge(step, {"result": await self.cluster.run(*words)})
+                self.judge(step, {"result": await self.stage.run(*words)})
             case {"issue": file, "user": user, "seconds": seconds}:
-                draft = self.cluster.folder / "token"
-                draft.write_text(self.cluster.issuer.token(user, seconds))
-                draft.replace(self.cluster.folder / file)
+                draft = self.stage.folder / "token"
+                draft.write_text(self.stage.token(user, seconds))
+                draft.replace(self.stage.folder / file)
             case {"received_bytes_max": limit}:
-                relays = [relay for (name, _), relay in self.cluster.relays.items() if name == self.name]
+                relays = [relay for (name, _), relay in self.stage.relays.items() if name == self.name]
                 received = sum(relay.received_bytes for relay in relays)
                 assert received <= limit, f"received {received} bytes"
             case {"sleep": seconds}:
@@ -84,10 +84,10 @@ def check(found: Any, expected: Any) -> None:
     assert matches(found, expected), f"expected {expected!r:.300}, found {found!r:.500}"
 
 
-async def play(scenario: Scenario, branch: str, drivers: dict[str, list[str]], cluster: Cluster) -> list[str]:
+async def play(scenario: Scenario, branch: str, drivers: dict[str, list[str]], stage: Stage) -> list[str]:
     """Returns a description of each driver's first failure."""
-    await cluster.recover()
-    players = [Player(name, branch, cluster) for name in drivers]
+    await stage.recover()
+    players = [Player(name, branch, stage) for name in drivers]
     async with AsyncExitStack() as running:
         for player in players:
             await player.driver.start(drivers[player.name])
@@ -97,7 +97,7 @@ async def play(scenario: Scenario, branch: str, drivers: dict[str, list[str]], c
             match step:
                 case {"fault": fault, **arguments} if remaining:
                     try:
-                        await getattr(cluster, fault)(**arguments)
+                        await getattr(stage, fault)(**arguments)
                     except TimeoutError:
                         for player in remaining:
                             player.failure = f"  {player.name}, step {number}: the fault {fault} timed out"

@@ -12,8 +12,7 @@ import traceback
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from crowds import continuity, floods, growth, http2, memory, rules, shares, sockets, turns, upload_floods
 from crowds.nodes import started

@@ -8,10 +8,9 @@ from abc import ABC, abstractmethod
 from collections import deque
 from typing import Any, Self
 
-import mqtt_packets as p
-
 from crowds.link import Link
-from crowds.nodes import Cluster
+from crowds.nodes import AppCluster
+from testkit import mqtt_packets as p
 
 QUOTA_EXCEEDED, TAKEN_OVER = 0x97, 0x8E
 
@@ -23,7 +22,7 @@ class Refused(Exception):
 
 
 class Client(ABC):
-    def __init__(self, cluster: Cluster, name: str, node: int = 0, bytes_per_s: float = math.inf) -> None:
+    def __init__(self, cluster: AppCluster, name: str, node: str = "n1", bytes_per_s: float = math.inf) -> None:
         self.cluster, self.name, self.node = cluster, name, node
         self.link = Link(bytes_per_s)
         self.values: deque[bytes] = deque()
@@ -53,9 +52,13 @@ class Client(ABC):
 
 
 class Mqtt(Client):
-    async def log_in(self, client_id: str = "") -> Self:
-        await self.link.connect(self.cluster.port("mqtt_listen", self.node))
-        await self.ask(p.connect(client_id, user=self.name, password=self.cluster.secret(self.name)), p.CONNACK)
+    """Sends the packets of the test kit over a `Link`, because thousands of blocking clients would need as many threads."""
+
+    async def log_in(self, client_id: str = "", **options: Any) -> Self:
+        await self.link.connect(self.cluster.port("mqtt", self.node))
+        await self.ask(
+            p.connect(client_id, user=self.name, password=self.cluster.secret(self.name), **options), p.CONNACK
+        )
         return self
 
     async def subscribe(self, branch: str) -> None:
@@ -69,11 +72,13 @@ class Mqtt(Client):
         while (await self.read()).kind != answer:
             pass
 
+    async def next_packet(self) -> p.Packet:
+        while not (packet := p.take(self.link.unread)):
+            await self.link.read_more()
+        return packet
+
     async def read(self) -> p.Packet:
-        head = await self.link.take(2)
-        while head[-1] & 128:
-            head += await self.link.take(1)
-        packet = p.parse(head[0], await self.link.take(p.Reader(head[1:]).varint()), 5)
+        packet = await self.next_packet()
         if packet.kind == p.PUBLISH:
             self.values.append(packet.payload)
             if packet.qos:
@@ -89,7 +94,7 @@ class WebClient(Client):
 
     async def request(self, target: str, *headers: str, body: bytes = b"") -> tuple[int, str]:
         """Returns the status and the head of the response, which may arrive before the body has been sent."""
-        port = self.cluster.port("web_listen", self.node)
+        port = self.cluster.port("web", self.node)
         await self.link.connect(port)
         common = [f"Host: 127.0.0.1:{port}", f"Authorization: {self.cluster.authorization(self.name)}"]
         request = "\r\n".join([f"{target} HTTP/1.1", *common, *headers, "", ""]).encode()

@@ -1,11 +1,10 @@
 """The limits of roles and the safeguards outlast a leader, a restore and a change of principal."""
 
-import shutil
 from functools import partial
 from typing import Any
 
 from crowds.clients import WebSocket
-from crowds.nodes import Checks, Cluster
+from crowds.nodes import AppCluster, Checks
 from crowds.rules import SAFEGUARDS, TOO_MANY_SESSIONS, assert_refused
 
 PERMISSION_DENIED = 401
@@ -16,15 +15,15 @@ isolate path "closed"
 """
 
 
-def restrict(cluster: Cluster) -> None:
+def restrict(cluster: AppCluster) -> None:
     cluster.apply(RULES + "\n".join(f"enable safeguard {name}" for name in SAFEGUARDS))
 
 
-async def lasting(cluster: Cluster, name: str, node: int, **hello: Any) -> WebSocket:
+async def lasting(cluster: AppCluster, name: str, node: str, **hello: Any) -> WebSocket:
     return await WebSocket(cluster, name, node).log_in(reconnect_timeout_ms=RECONNECT_TIMEOUT_MS, **hello)
 
 
-async def resumed(client: WebSocket, node: int) -> WebSocket:
+async def resumed(client: WebSocket, node: str) -> WebSocket:
     resume = {key: client.welcome[key] for key in ("session", "secret", "lineage")}
     successor = await lasting(client.cluster, client.name, node, resume=resume)
     assert successor.welcome["session"] == resume["session"]
@@ -32,7 +31,7 @@ async def resumed(client: WebSocket, node: int) -> WebSocket:
     return successor
 
 
-async def reach_limits(cluster: Cluster, name: str, node: int, other: int) -> list[WebSocket]:
+async def reach_limits(cluster: AppCluster, name: str, node: str, other: str) -> list[WebSocket]:
     held = [await lasting(cluster, name, node) for _ in range(2)]
     await assert_refused(lasting(cluster, name, node), TOO_MANY_SESSIONS, "role_connections")
     held.append(await lasting(cluster, name, other))
@@ -40,7 +39,7 @@ async def reach_limits(cluster: Cluster, name: str, node: int, other: int) -> li
     return held
 
 
-async def assert_safeguards(cluster: Cluster, node: int) -> None:
+async def assert_safeguards(cluster: AppCluster, node: str) -> None:
     status, answer = cluster.request("backend", "POST", "/v1/tickets", b"{}", node, "application/json")
     assert status in (400, 403) and b"user" in answer, (status, answer)
 
@@ -64,14 +63,14 @@ async def assert_safeguards(cluster: Cluster, node: int) -> None:
     backend.close()
 
 
-async def leader_kill(cluster: Cluster) -> None:
+async def leader_kill(cluster: AppCluster) -> None:
     restrict(cluster)
     leader, _ = cluster.leadership()
-    first, second = (node for node in range(3) if node != leader)
+    first, second = cluster.others(leader)
     *orphans, survivor = await reach_limits(cluster, "ann", leader, second)
     cluster.kill(leader)
     await survivor.publish("ann", b"a new leader has answered")
-    cluster.until(lambda: cluster.is_ready(first))
+    cluster.ready(first)
 
     await assert_refused(lasting(cluster, "ann", first), TOO_MANY_SESSIONS, "role_sessions")
     moved = [await resumed(client, first) for client in orphans]
@@ -82,26 +81,22 @@ async def leader_kill(cluster: Cluster) -> None:
     await assert_safeguards(cluster, first)
 
 
-async def restore(cluster: Cluster) -> None:
+async def restore(cluster: AppCluster) -> None:
     restrict(cluster)
-    held = await reach_limits(cluster, "ann", 0, 1)
-    cluster.quorate("backup", "state.backup")
-    for node in range(3):
-        cluster.kill(node)
-        shutil.rmtree(cluster.directory / f"n{node + 1}")
+    held = await reach_limits(cluster, "ann", "n1", "n2")
+    cluster.run("backup", "state.backup")
+    cluster.restore("state.backup")
     for client in held:
         client.close()
-    cluster.quorate("restore", "state.backup", "n1", "--name", "n1")
-    for node in range(3):
-        cluster.start(node)
-    cluster.until(lambda: all(map(cluster.is_ready, range(3))))
+    cluster.start()
+    cluster.ready()
 
     # A restore ends all sessions, so those in the backup must not count any more.
-    await reach_limits(cluster, "ann", 0, 1)
-    await assert_safeguards(cluster, 2)
+    await reach_limits(cluster, "ann", "n1", "n2")
+    await assert_safeguards(cluster, "n3")
 
 
-async def reauthentication(part: str, cluster: Cluster) -> None:
+async def reauthentication(part: str, cluster: AppCluster) -> None:
     cluster.apply(f'limit each identity with role "USER" to 2 {part}')
     ann, changing, refused = [await WebSocket(cluster, name).log_in() for name in ("ann", "bob", "bob")]
     await changing.reauthenticate("ann")

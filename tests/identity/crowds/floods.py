@@ -10,8 +10,9 @@ from typing import Any
 
 from crowds.clients import Client, Http, Mqtt, WebSocket
 from crowds.http2 import GROWTH_MIB_MAX, HEADERS, RESET, WIDE_WINDOW, restart_with_tls, send_requests
-from crowds.nodes import PASSWORD, Checks, Cluster
+from crowds.nodes import PASSWORD, AppCluster, Checks
 from crowds.shares import FILES, SMALL_NODE, restart_with_few_files
+from testkit.cluster import Listener
 
 # Together they are more than the 4,096 logins that may wait for one address.
 CONNECTIONS, STREAMS = 60, 100
@@ -26,13 +27,13 @@ STALLED, ESTABLISHED = 1_000, 1
 # They are more than the login slots of one address.
 STALE = 1_000
 OTHER_HASH = f"$argon2id$v=19$m=19456,t=2,p=1${'A' * 22}${'A' * 43}"
-STALLED_BEGINNINGS = [
-    ("mqtt_listen", b"\x10\x20"),
-    ("web_listen", b"GET /v1/topics/news HTTP/1.1\r\n"),
-    ("web_listen", b"POST /v1/tickets HTTP/1.1\r\nHost: HOST\r\nContent-Length: 9\r\n\r\n{"),
-    ("web_listen", b"POST /v1/tickets HTTP/1.1\r\nPAUSEHost: HOST\r\nContent-Length: 9\r\n\r\n{"),
+STALLED_BEGINNINGS: list[tuple[Listener, bytes]] = [
+    ("mqtt", b"\x10\x20"),
+    ("web", b"GET /v1/topics/news HTTP/1.1\r\n"),
+    ("web", b"POST /v1/tickets HTTP/1.1\r\nHost: HOST\r\nContent-Length: 9\r\n\r\n{"),
+    ("web", b"POST /v1/tickets HTTP/1.1\r\nPAUSEHost: HOST\r\nContent-Length: 9\r\n\r\n{"),
     (
-        "web_listen",
+        "web",
         b"GET /v1/ws HTTP/1.1\r\nHost: HOST\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
         b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: quorate.json.1\r\n\r\n",
     ),
@@ -41,7 +42,7 @@ STALLED_BEGINNINGS = [
 WAITED_SHARE_MAX = 0.5
 
 
-async def open_streams(cluster: Cluster, writers: list[asyncio.StreamWriter]) -> None:
+async def open_streams(cluster: AppCluster, writers: list[asyncio.StreamWriter]) -> None:
     """Returns when each event stream of one connection has begun or has been refused."""
     token = [cluster.authorization("greedy")] * STREAMS
     reader, writer = await send_requests(cluster, "/v1/events?select=news", token, WIDE_WINDOW)
@@ -53,7 +54,7 @@ async def open_streams(cluster: Cluster, writers: list[asyncio.StreamWriter]) ->
         answered += head[3] in (HEADERS, RESET)
 
 
-async def check_neighbour(cluster: Cluster, flood: asyncio.Future[Any]) -> None:
+async def check_neighbour(cluster: AppCluster, flood: asyncio.Future[Any]) -> None:
     (neighbour,) = cluster.users(1)
     waits: list[float] = []
     began = time.monotonic()
@@ -70,30 +71,30 @@ async def check_neighbour(cluster: Cluster, flood: asyncio.Future[Any]) -> None:
 
 
 @contextmanager
-def stream_flood(cluster: Cluster, connections: int) -> Iterator[asyncio.Future[Any]]:
+def stream_flood(cluster: AppCluster, connections: int) -> Iterator[asyncio.Future[Any]]:
     writers: list[asyncio.StreamWriter] = []
     yield asyncio.gather(*(open_streams(cluster, writers) for _ in range(connections)))
     for writer in writers:
         writer.close()
 
 
-async def login_flood(cluster: Cluster) -> None:
+async def login_flood(cluster: AppCluster) -> None:
     restart_with_tls(cluster)
     with stream_flood(cluster, CONNECTIONS) as flood:
         await check_neighbour(cluster, flood)
 
 
-async def request_flood(cluster: Cluster) -> None:
+async def request_flood(cluster: AppCluster) -> None:
     """Requests take memory before their user is known."""
     restart_with_tls(cluster)
-    before = cluster.take_peak_mib(0)
+    before = cluster.take_peak_mib()
     with stream_flood(cluster, MANY_CONNECTIONS) as flood:
         await flood
-    growth = cluster.take_peak_mib(0) - before
+    growth = cluster.take_peak_mib() - before
     assert growth < GROWTH_MIB_MAX, f"the node has grown by {growth:.0f} MiB"
 
 
-async def cloned_devices(cluster: Cluster) -> None:
+async def cloned_devices(cluster: AppCluster) -> None:
     """Devices with one client identifier wait for each other, because a session is taken over once a second at most."""
     clones = [Mqtt(cluster, "greedy") for _ in range(CLONES)]
     logins = (asyncio.wait_for(clone.log_in("clone"), CLONES_S) for clone in clones)
@@ -108,7 +109,7 @@ async def guess(client: Client) -> None:
         await client.subscribe("news")
 
 
-async def password_flood(kind: type[Client], cluster: Cluster) -> None:
+async def password_flood(kind: type[Client], cluster: AppCluster) -> None:
     """No neighbour waits for the unknown names: neither a token, nor a password that has been used, nor a new password."""
     guessers = [kind(cluster, f"guesser{number}") for number in range(GUESSES)]
     await check_password_neighbours(cluster, guessers)
@@ -116,14 +117,14 @@ async def password_flood(kind: type[Client], cluster: Cluster) -> None:
     assert cluster.metric("authentications_failed_total") < 0.8 * GUESSES, "logins have stayed after their clients"
 
 
-async def stale_passwords(cluster: Cluster) -> None:
+async def stale_passwords(cluster: AppCluster) -> None:
     """Only a check shows that the first password of an existing principal is wrong."""
     devices: list[Client] = [Mqtt(cluster, f"device{number}") for number in range(STALE)]
     cluster.apply("\n".join(f'add principal "{it.name}" hash "{OTHER_HASH}" ["USER"]' for it in devices))
     await check_password_neighbours(cluster, devices)
 
 
-async def check_password_neighbours(cluster: Cluster, guessers: list[Client]) -> None:
+async def check_password_neighbours(cluster: AppCluster, guessers: list[Client]) -> None:
     cluster.secrets |= {guesser.name: PASSWORD for guesser in guessers}
     cluster.secret("ann")
     cluster.apply(f'add principal "newcomer" "{PASSWORD}" ["USER"]')
@@ -142,12 +143,12 @@ async def check_password_neighbours(cluster: Cluster, guessers: list[Client]) ->
     assert answered < len(guessers) / 5, f"the neighbour has waited for {answered} password checks"
 
 
-async def refused_pollers(cluster: Cluster) -> None:
+async def refused_pollers(cluster: AppCluster) -> None:
     """Devices repeat a request with an invalid token, and keep their connections open if the node lets them."""
 
     async def poll(answered: asyncio.Event) -> None:
         while True:
-            reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port("web_listen", 0))
+            reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port("web"))
             with closing(writer):
                 head = b""
                 while b"connection: close" not in head:
@@ -167,21 +168,21 @@ async def refused_pollers(cluster: Cluster) -> None:
             poller.cancel()
 
 
-async def connection_burst(cluster: Cluster) -> None:
+async def connection_burst(cluster: AppCluster) -> None:
     """Thousands of connections from the neighbour's address have not sent their login yet."""
     neighbour = Mqtt(cluster, "ann")
     cluster.secret("ann")
     with ExitStack() as burst, closing(neighbour):
         for _ in range(BURST):
-            burst.enter_context(socket.create_connection(("127.0.0.1", cluster.port("mqtt_listen", 0))))
+            burst.enter_context(socket.create_connection(("127.0.0.1", cluster.port("mqtt"))))
         await neighbour.log_in()
 
 
-async def stalled_logins(cluster: Cluster) -> None:
+async def stalled_logins(cluster: AppCluster) -> None:
     """The crowd stops in the middle of each step of a login. The neighbour does not wait until one of these has timed out."""
     cluster.secret("ann")
     for protocol, beginning in STALLED_BEGINNINGS:
-        address = ("127.0.0.1", cluster.port(protocol, 0))
+        address = ("127.0.0.1", cluster.port(protocol))
         with ExitStack() as crowd, closing(Mqtt(cluster, "ann")) as neighbour:
             links = [crowd.enter_context(socket.create_connection(address)) for _ in range(STALLED)]
             for part in beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])).split(b"PAUSE"):
@@ -193,12 +194,13 @@ async def stalled_logins(cluster: Cluster) -> None:
             assert states == {ESTABLISHED}, f"the neighbour has waited for the timeout of {beginning!r}"
 
 
-async def stalled_logins_at_limit(cluster: Cluster) -> None:
+async def stalled_logins_at_limit(cluster: AppCluster) -> None:
     """The crowd has more stalled or silent connections than the node has files, and new connections replace some of them."""
     restart_with_few_files(cluster)
     cluster.secret("ann")
-    for protocol, beginning in [("mqtt_listen", b""), *STALLED_BEGINNINGS]:
-        address = ("127.0.0.1", cluster.port(protocol, 0))
+    silence: tuple[Listener, bytes] = ("mqtt", b"")
+    for protocol, beginning in [silence, *STALLED_BEGINNINGS]:
+        address = ("127.0.0.1", cluster.port(protocol))
         before = cluster.refusals("logins")
         with ExitStack() as crowd:
             sent = beginning.replace(b"HOST", b"%b:%d" % (address[0].encode(), address[1])).replace(b"PAUSE", b"")
@@ -213,7 +215,7 @@ async def stalled_logins_at_limit(cluster: Cluster) -> None:
         await asyncio.sleep(1)
 
 
-async def silent_after_refusal(cluster: Cluster) -> None:
+async def silent_after_refusal(cluster: AppCluster) -> None:
     """An HTTP/2 connection outlasts the refusal of its request for as long as its client does not answer."""
     restart_with_tls(cluster)
     cluster.secret("ann")

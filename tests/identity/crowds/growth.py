@@ -2,18 +2,15 @@
 
 import asyncio
 import os
-import re
-import shutil
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import repeat
 
-from edge_nodes import PORTS
-
 from crowds.clients import Http, Mqtt, Refused
-from crowds.nodes import MIB, Checks, Cluster
+from crowds.nodes import MIB, AppCluster, Checks
 from crowds.shares import others_work
+from testkit import mqtt_packets as p
 
 # End users may take 82 MiB beside an empty state, and keep at most 69 MiB beside this one.
 SETTINGS = {"limits_memory_bytes": "346MiB"}
@@ -21,22 +18,21 @@ LOGINS = 32
 STATE_MIB = 30
 KEPT_MIB = 69
 CONNECTION_BYTES = 24 * 1024
-PINGREQ, PINGRESP = b"\xc0\x00", b"\xd0\x00"
 
 
-def grow(cluster: Cluster, connections: int) -> None:
+def grow(cluster: AppCluster, connections: int) -> None:
     """Fills the state, and waits until the node has closed the sockets that no longer fit."""
     excess = connections - KEPT_MIB * MIB // CONNECTION_BYTES
     assert excess > 50, f"only {connections} connections were admitted"
-    files = f"/proc/{cluster.processes[0].pid}/fd"
+    files = f"/proc/{cluster.running['n1'].pid}/fd"
     before, refusals = len(os.listdir(files)), cluster.refusals("connection_memory")
     for number in range(STATE_MIB):
-        cluster.put(f"filler/{number}", b"v" * MIB, 0)
+        cluster.put(f"filler/{number}", b"v" * MIB)
     cluster.until(lambda: len(os.listdir(files)) <= before - excess)
     assert cluster.refusals("connection_memory") >= refusals + excess, "the closed connections were not counted"
 
 
-async def idle_http(cluster: Cluster) -> None:
+async def idle_http(cluster: AppCluster) -> None:
     held: list[Http] = []
 
     async def take_all() -> None:
@@ -53,7 +49,7 @@ async def idle_http(cluster: Cluster) -> None:
         client.close()
 
 
-async def fill_connections(cluster: Cluster, names: Iterable[str], node: int = 0) -> list[Mqtt]:
+async def fill_connections(cluster: AppCluster, names: Iterable[str], node: str = "n1") -> list[Mqtt]:
     held: list[Mqtt] = []
     unused = iter(names)
 
@@ -68,19 +64,19 @@ async def fill_connections(cluster: Cluster, names: Iterable[str], node: int = 0
 
 async def assert_connected(clients: list[Mqtt]) -> None:
     for client in clients:
-        await client.link.send(PINGREQ)
-        assert await client.link.take(2) == PINGRESP, f"{client.name} was disconnected"
+        await client.link.send(p.PING)
+        assert (await client.next_packet()).kind == p.PINGRESP, f"{client.name} was disconnected"
 
 
-async def growing_streams(users: int, topics: int, cluster: Cluster) -> None:
+async def growing_streams(users: int, topics: int, cluster: AppCluster) -> None:
     """Ordinary event streams gain many topics at once beside a user with all the memory, and nobody loses by it."""
     streams = [Http(cluster, name) for name in cluster.users(users)]
     for stream in streams:
         await stream.subscribe("chat")
     for number in range(topics):
-        cluster.put(f"drafts/{number:0800}", b"hello", 0)
+        cluster.put(f"drafts/{number:0800}", b"hello")
     held = await fill_connections(cluster, repeat("greedy"))
-    cluster.quorate("views", "put", "burst", "map ?drafts// to chat/<path(1)>")
+    cluster.run("views", "put", "burst", "map ?drafts// to chat/<path(1)>")
     await asyncio.sleep(1.5)
     await others_work(cluster, "bob")
     for _ in range(topics):
@@ -93,7 +89,7 @@ async def growing_streams(users: int, topics: int, cluster: Cluster) -> None:
         client.close()
 
 
-async def growing_state(cluster: Cluster) -> None:
+async def growing_state(cluster: AppCluster) -> None:
     held = await fill_connections(cluster, repeat("greedy"))
     small = [await Mqtt(cluster, name).log_in() for name in [*cluster.users(20), "backend"]]
     grow(cluster, len(held))
@@ -106,62 +102,59 @@ async def growing_state(cluster: Cluster) -> None:
         client.close()
 
 
-def fill_state(cluster: Cluster, node: int) -> None:
+def fill_state(cluster: AppCluster, node: str) -> None:
     paths = (f"/v1/topics/filler/{number}" for number in range(200))
     statuses = (cluster.request("greedy", "PUT", path, b"v" * MIB, node)[0] for path in paths)
     assert next(status for status in statuses if status != 201) == 507
 
 
-async def ordinary_users(cluster: Cluster) -> None:
+async def ordinary_users(cluster: AppCluster) -> None:
     """One user fills the state through another node than the one that ordinary users have filled with connections."""
     planned = cluster.metric("state_limit_bytes")
     held = await fill_connections(cluster, cluster.users(400) * 20)
     await asyncio.sleep(3)
-    fill_state(cluster, 1)
+    fill_state(cluster, "n2")
     await asyncio.sleep(3)
     await assert_connected(held)
-    assert cluster.metric("state_limit_bytes", 1) < planned * 0.7
-    cluster.put("backend/new", b"v" * 100_000, 1)
+    assert cluster.metric("state_limit_bytes", "n2") < planned * 0.7
+    cluster.put("backend/new", b"v" * 100_000, "n2")
     for client in held:
         client.close()
-    await asyncio.to_thread(cluster.until, lambda: cluster.metric("state_limit_bytes", 1) == planned)
+    await asyncio.to_thread(cluster.until, lambda: cluster.metric("state_limit_bytes", "n2") == planned)
 
 
-async def full_replica(cluster: Cluster) -> None:
+async def full_replica(cluster: AppCluster) -> None:
     """Ordinary users fill a replica with connections, and keep them when one user fills the state."""
-    cluster.quorate("cert", "node", "n2", "--dir", "pki")
-    cluster.variables[1] = {
-        **{name: re.sub(r"\bn1\b", "n2", value) for name, value in cluster.variables[0].items()},
-        **{f"QUORATE_{name.upper()}": f"127.0.0.1:{cluster.port(name, 1)}" for name in PORTS},
-        "QUORATE_CLUSTER_EXPECT": "3",
-        "QUORATE_CLUSTER_ROLE": "replica",
-        "QUORATE_CLUSTER_SEEDS": f"127.0.0.1:{cluster.port('peer_listen')}",
-    }
-    cluster.start(1)
-    cluster.until(lambda: cluster.is_ready(1) and cluster.log().count("Q-411") == 4)
-    held = await fill_connections(cluster, cluster.users(400) * 20, 1)
+    cluster.create_node("n2")
+    cluster.variables["n2"] = dict(cluster.variables["n1"])
+    cluster.configure(
+        "n2", mqtt_tls_listen=cluster.address("mqtt_tls", "n2"), cluster_expect="3", cluster_role="replica"
+    )
+    cluster.start("n2")
+    cluster.ready("n2")
+    held = await fill_connections(cluster, cluster.users(400) * 20, "n2")
     assert len(held) > 2500, len(held)
-    fill_state(cluster, 0)
+    fill_state(cluster, "n1")
     await asyncio.sleep(3)
     await assert_connected(held)
-    assert cluster.take_peak_mib(1) < 400
+    assert cluster.take_peak_mib("n2") < 400
     for client in held:
         client.close()
 
 
-async def lowered_limit(cluster: Cluster) -> None:
+async def lowered_limit(cluster: AppCluster) -> None:
     """Neither a restart nor a restore keeps a limit that connections have lowered."""
     planned = cluster.metric("state_limit_bytes")
     held = await fill_connections(cluster, cluster.users(400) * 20)
     cluster.until(lambda: cluster.metric("state_limit_bytes") < planned * 0.7)
-    cluster.quorate("backup", "state.backup")
+    cluster.run("backup", "state.backup")
     for restores in (False, True):
-        cluster.kill(0)
+        cluster.kill()
         if restores:
-            shutil.rmtree(cluster.directory / "n1")
-            cluster.quorate("restore", "state.backup", "n1", "--name", "n1")
-        cluster.start(0)
-        cluster.until(lambda: cluster.is_ready(0) and cluster.metric("state_limit_bytes") == planned)
+            cluster.restore("state.backup")
+        cluster.start()
+        cluster.ready()
+        cluster.until(lambda: cluster.metric("state_limit_bytes") == planned)
     for client in held:
         client.close()
 

@@ -6,7 +6,7 @@ import ssl
 from collections import Counter, defaultdict
 
 from crowds.clients import Mqtt
-from crowds.nodes import Checks, Cluster
+from crowds.nodes import AppCluster, Checks
 from crowds.shares import SMALL_NODE
 
 DATA, HEADERS, RESET, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
@@ -33,12 +33,12 @@ def literal(text: str) -> bytes:
 
 
 async def send_requests(
-    cluster: Cluster, path: str, authorizations: list[str], window: int
+    cluster: AppCluster, path: str, authorizations: list[str], window: int
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    tls = ssl.create_default_context(cafile=cluster.directory / "pki/ca.pem")
+    tls = ssl.create_default_context(cafile=cluster.directory / "ca.pem")
     tls.set_alpn_protocols(["h2"])
     tls.check_hostname = False
-    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port("web_listen", 0), ssl=tls)
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port("web"), ssl=tls)
     writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"\0\4" + window.to_bytes(4)))
     writer.write(frame(WINDOW_UPDATE, 0, 0, WIDE_WINDOW.to_bytes(4)))
     for number, authorization in enumerate(authorizations):
@@ -62,7 +62,7 @@ async def read_bodies(reader: asyncio.StreamReader, count: int) -> list[bytes]:
     return list(bodies.values())
 
 
-async def console_loads(cluster: Cluster) -> None:
+async def console_loads(cluster: AppCluster) -> None:
     """A browser at the address of the greedy user asks for as many files as it may, and another user reads in parallel."""
     reader, writer = await send_requests(cluster, "/console/app.mjs", ["none"] * FEW_STREAMS, WIDE_WINDOW)
     loaded = sum(b"import " in body for body in await read_bodies(reader, FEW_STREAMS))
@@ -74,7 +74,7 @@ async def console_loads(cluster: Cluster) -> None:
     assert [len(body) for body in bodies] == [30_000] * 6, min(bodies, key=len)[:200]
 
 
-async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -> asyncio.StreamWriter:
+async def leave_unread(cluster: AppCluster, path: str, authorizations: list[str]) -> asyncio.StreamWriter:
     """Sends GET requests with a window of zero, and waits until they are answered or refused."""
     reader, writer = await send_requests(cluster, path, authorizations, 0)
     received: Counter[int] = Counter()
@@ -85,16 +85,13 @@ async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -
     return writer
 
 
-def restart_with_tls(cluster: Cluster) -> None:
-    cluster.kill(0)
-    cluster.variables[0]["QUORATE_WEB_PLAIN"] = "false"
-    cluster.start(0)
-    cluster.until(lambda: cluster.is_ready(0) and cluster.log().count("Q-411") == 4)
+def restart_with_tls(cluster: AppCluster) -> None:
+    cluster.restart("n1", web_plain="false")
 
 
-async def parallel_reads(cluster: Cluster) -> None:
+async def parallel_reads(cluster: AppCluster) -> None:
     """Requests beyond the reads of one session wait, and are not refused."""
-    cluster.put("large", b"v" * LARGE_BYTES, 0)
+    cluster.put("large", b"v" * LARGE_BYTES)
     restart_with_tls(cluster)
     token = [cluster.authorization("ann")] * STREAMS
     connections = [await send_requests(cluster, "/v1/topics/large", token, WIDE_WINDOW) for _ in range(4)]
@@ -104,17 +101,17 @@ async def parallel_reads(cluster: Cluster) -> None:
         writer.close()
 
 
-async def unread_responses(cluster: Cluster) -> None:
-    cluster.put("medium", b"v" * 30_000, 0)
+async def unread_responses(cluster: AppCluster) -> None:
+    cluster.put("medium", b"v" * 30_000)
     restart_with_tls(cluster)
-    before = cluster.take_peak_mib(0)
+    before = cluster.take_peak_mib()
     token = [cluster.authorization("greedy")] * STREAMS
     held = await asyncio.gather(*(leave_unread(cluster, "/v1/topics/medium", token) for _ in range(CONNECTIONS)))
     # Each user name gets a session of its own, although the token decides the principal.
     logins = (f"{number}:{cluster.secret('greedy')}".encode() for number in range(SESSIONS))
     names = [f"Basic {base64.b64encode(login).decode()}" for login in logins]
     held += [await leave_unread(cluster, "/v1/topics/none", names[at : at + 30]) for at in range(0, SESSIONS, 30)]
-    growth = cluster.take_peak_mib(0) - before
+    growth = cluster.take_peak_mib() - before
     assert growth < GROWTH_MIB_MAX and cluster.refusals("http_bytes") > 0, f"the node has grown by {growth:.0f} MiB"
     await console_loads(cluster)
     crowd = [[cluster.authorization(name)] * STREAMS for name in cluster.users(100)]
@@ -134,7 +131,7 @@ async def announced_streams(reader: asyncio.StreamReader) -> int:
     return int.from_bytes(values[MAX_CONCURRENT_STREAMS])
 
 
-async def idle_connections(cluster: Cluster) -> None:
+async def idle_connections(cluster: AppCluster) -> None:
     """A connection keeps memory for as many requests as it has once had in parallel, so only some may have many."""
     restart_with_tls(cluster)
     held, limits = [], []

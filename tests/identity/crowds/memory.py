@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from crowds.nodes import MIB, Cluster
+from crowds.nodes import MIB, AppCluster
 from crowds.socket_queues import peak_mib_with_sockets
 from crowds.transfers import FOLDERS, NOISE, PHASES, UPLOADS, Crowd, documents, large_value
 
@@ -17,7 +17,7 @@ SETTINGS = {"limits_memory_bytes": f"{MEMORY_MIB}MiB", "log_segment_bytes": "16M
 MISSED_MIB = 60
 
 
-def fill(cluster: Cluster) -> None:
+def fill(cluster: AppCluster) -> None:
     leader, _ = cluster.leadership()
     paths = ["firmware", *UPLOADS, *(path for folder in FOLDERS for path in documents(folder))]
     for path in paths:
@@ -30,17 +30,17 @@ def fill(cluster: Cluster) -> None:
     print(f"The state has {cluster.metric('state_bytes') / MIB:.0f} of {limit / MIB:.0f} MiB.")
 
 
-def leave_behind(cluster: Cluster, leader: int, follower: int) -> None:
+def leave_behind(cluster: AppCluster, leader: str, follower: str) -> None:
     """Pauses a follower, and makes the leader purge entries that the follower lacks."""
     # The leader keeps its log for a follower that has not caught up since its last snapshot.
     cluster.put(UPLOADS[0], large_value("caught up"), follower)
     time.sleep(2)
-    cluster.processes[follower].send_signal(signal.SIGSTOP)
+    cluster.running[follower].send_signal(signal.SIGSTOP)
     # The leader keeps entries for a follower until it counts as lost.
     time.sleep(3)
     for number in range(MISSED_MIB):
         cluster.put(UPLOADS[0], large_value(str(number)), leader)
-    cluster.quorate("cluster", "snapshot", cluster.profile("admin", leader), f"--node=n{leader + 1}")
+    cluster.run("cluster", "snapshot", cluster.as_user("admin", leader), f"--node={leader}")
     time.sleep(3)
 
 
@@ -53,14 +53,14 @@ def noting(faults: list[str], step: str) -> Iterator[None]:
         faults.append(f"{step}: {str(error)[:1000]}")
 
 
-def passes(cluster: Cluster, name: str, at_follower: bool, quic_program: str) -> bool:
+def passes(cluster: AppCluster, name: str, at_follower: bool, quic_program: str) -> bool:
     leader, term = cluster.leadership()
-    follower, late = (node for node in range(3) if node != leader)
+    follower, late = cluster.others(leader)
     installed = cluster.metric("snapshots_installed_total", late)
     faults: list[str] = []
 
     def resume() -> None:
-        cluster.processes[late].send_signal(signal.SIGCONT)
+        cluster.running[late].send_signal(signal.SIGCONT)
 
     crowd, start = Crowd(cluster, follower if at_follower else leader, resume, quic_program), time.monotonic()
     with noting(faults, "pausing the follower"):
@@ -73,7 +73,7 @@ def passes(cluster: Cluster, name: str, at_follower: bool, quic_program: str) ->
     with noting(faults, "installing the snapshot"):
         cluster.until(lambda: cluster.metric("snapshots_installed_total", late) > installed)
     with noting(faults, "catching up"):
-        cluster.until(lambda: cluster.is_ready(late))
+        cluster.ready(late)
 
     peaks = [cluster.take_peak_mib(node) for node in (leader, follower, late)]
     if max(*peaks, with_sockets.result()) > MEMORY_MIB:
@@ -88,7 +88,7 @@ def passes(cluster: Cluster, name: str, at_follower: bool, quic_program: str) ->
     return not faults
 
 
-def failed_phases(cluster: Cluster, names: list[str], at_follower: bool, quic_program: str) -> list[str]:
+def failed_phases(cluster: AppCluster, names: list[str], at_follower: bool, quic_program: str) -> list[str]:
     """The peaks of the first phase include the filling of the state."""
     fill(cluster)
     return [name for name in names if not passes(cluster, name, at_follower, quic_program)]

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 
 from crowds.clients import QUOTA_EXCEEDED, TAKEN_OVER, Mqtt, Refused, WebSocket
-from crowds.nodes import Checks, Cluster
+from crowds.nodes import AppCluster, Checks
 
 TOO_MANY_SESSIONS = 508
 ADMINISTRATIVE_ACTION = 0x98
@@ -35,7 +35,7 @@ async def assert_refused(attempt: Awaitable[object], code: int, text: str = "") 
         raise AssertionError("the client was not refused")
 
 
-async def role_connections(cluster: Cluster) -> None:
+async def role_connections(cluster: AppCluster) -> None:
     cluster.apply('limit each identity with role "USER" to 2 connections')
     phone, laptop = [await Mqtt(cluster, "ann").log_in(device) for device in ("phone", "laptop")]
     await assert_refused(Mqtt(cluster, "ann").log_in("tablet"), QUOTA_EXCEEDED, "role_connections")
@@ -54,7 +54,7 @@ async def role_connections(cluster: Cluster) -> None:
     await Mqtt(cluster, "ann").log_in("tablet")
 
 
-async def unlimited_writes(cluster: Cluster) -> None:
+async def unlimited_writes(cluster: AppCluster) -> None:
     async def writing_s(name: str, count: int) -> float:
         client, start = await Mqtt(cluster, name).log_in(), time.monotonic()
         for number in range(count):
@@ -70,7 +70,7 @@ async def unlimited_writes(cluster: Cluster) -> None:
     assert cluster.metric("publish_rate_limited_total") > 0
 
 
-async def tickets_need_user(cluster: Cluster) -> None:
+async def tickets_need_user(cluster: AppCluster) -> None:
     def ticket(body: bytes) -> tuple[int, bytes]:
         return cluster.request("backend", "POST", "/v1/tickets", body, content_type="application/json")
 
@@ -86,7 +86,7 @@ async def tickets_need_user(cluster: Cluster) -> None:
     assert status == 403 and b"TICKETS_NEED_USER" in answer, (status, answer)
 
 
-async def imported_policies(cluster: Cluster) -> None:
+async def imported_policies(cluster: AppCluster) -> None:
     def line(path: str, policy: str) -> str:
         return json.dumps({"path": path, "value": 1, "properties": {"REMOVAL": f"when no updates for 1h{policy}"}})
 
@@ -101,8 +101,8 @@ async def imported_policies(cluster: Cluster) -> None:
     assert post("") == [True, True]
 
 
-async def revoked_after_removal(cluster: Cluster) -> None:
-    revoke = [cluster.program, "security", "revoke", "backend", "--json"]
+async def revoked_after_removal(cluster: AppCluster) -> None:
+    revoke = ["security", "revoke", "backend", "--json"]
     device = await Mqtt(cluster, "backend").log_in()
     cluster.apply('remove principal "backend"')
     assert json.loads(cluster.run(*revoke)) == {"sessions": 1}
@@ -111,45 +111,45 @@ async def revoked_after_removal(cluster: Cluster) -> None:
     assert cluster.attempt(*revoke).returncode == 1
 
 
-async def warnings(cluster: Cluster) -> None:
+async def warnings(cluster: AppCluster) -> None:
     # The empty set comes last, which shows that checking a script enables nothing.
     for enabled in (SAFEGUARDS, {"TICKETS_NEED_USER"}, set()):
         script = "\n".join(["deny anonymous connections", *(f"enable safeguard {name}" for name in enabled)])
-        done = cluster.attempt(cluster.program, "security", "check", "-", stdin=script)
+        done = cluster.attempt("security", "check", "-", stdin=script)
         assert done.returncode == 0, done.stderr
         assert set(re.findall(r"warning: .*enable safeguard (\w+)", done.stderr)) == SAFEGUARDS - enabled, done.stderr
 
     # The subject `backend:ann` of the only issuer would get the branch of the ticket user `ann`.
     for placeholder, warns in (("$Subject", True), ("$Principal", False)):
         script = f'set "USER" template "users/{{{placeholder}}}" permissions [READ_TOPIC]'
-        done = cluster.attempt(cluster.program, "security", "check", "-", stdin=script)
+        done = cluster.attempt("security", "check", "-", stdin=script)
         assert ("to separate them" in done.stderr) == warns, done.stderr
 
 
-async def usage(cluster: Cluster) -> None:
+async def usage(cluster: AppCluster) -> None:
     held = [await Mqtt(cluster, f"user{count}").log_in() for count in range(2, 8) for _ in range(count)]
-    rows = [json.loads(line) for line in cluster.quorate("sessions", "usage", "--json").splitlines()]
+    rows = [json.loads(line) for line in cluster.run("sessions", "usage", "--json").splitlines()]
     listed = [(row["principal"], row["used"], row["total"]) for row in rows if row["resource"] == "connections"]
     # The total includes the command's own connection.
     assert listed == [(f"app:user{count}", count, len(held) + 1) for count in range(7, 2, -1)], rows
-    refused = cluster.attempt(cluster.program, "sessions", "usage", cluster.profile("ann", 0))
+    refused = cluster.attempt("sessions", "usage", cluster.as_user("ann"))
     assert refused.returncode != 0 and "VIEW_SESSION" in refused.stderr, refused
 
 
-async def http_connections(cluster: Cluster) -> None:
+async def http_connections(cluster: AppCluster) -> None:
     """A connection counts once, and also after its event stream has ended."""
     with ExitStack() as kept:
         for number in range(2 * CONNECTIONS):
-            web = kept.enter_context(closing(HTTPConnection("127.0.0.1", cluster.port("web_listen", 0), timeout=60)))
+            web = kept.enter_context(closing(HTTPConnection("127.0.0.1", cluster.port("web"), timeout=60)))
             web.request("HEAD", "/v1/events?select=a", headers={"Authorization": cluster.authorization("ann")})
             assert web.getresponse().status == 200
             assert number >= CONNECTIONS - 5 or cluster.refusals("connections") == 0
         assert cluster.refusals("connections") >= CONNECTIONS
         await Mqtt(cluster, "bob").log_in()
-        cluster.quorate("security", "revoke", "app:ann")
+        cluster.run("security", "revoke", "app:ann")
 
 
-async def role_http_connections(cluster: Cluster) -> None:
+async def role_http_connections(cluster: AppCluster) -> None:
     """An operator can limit, find and remove a user who holds HTTP connections."""
 
     def status(web: HTTPConnection, name: str) -> tuple[int, bytes]:
@@ -159,27 +159,27 @@ async def role_http_connections(cluster: Cluster) -> None:
 
     cluster.apply('limit each identity with role "USER" to 2 connections')
     with ExitStack() as kept:
-        port = cluster.port("web_listen", 0)
+        port = cluster.port("web")
         held = [kept.enter_context(closing(HTTPConnection("127.0.0.1", port, timeout=60))) for _ in range(20)]
         assert {status(web, "ann")[0] for web in held[:18]} == {404}
         code, text = status(held[18], "ann")
         assert code == 503 and b"limit role_connections" in text, text
         assert status(held[19], "bob")[0] == 404
-        rows = map(json.loads, cluster.quorate("sessions", "usage", "--json").splitlines())
+        rows = map(json.loads, cluster.run("sessions", "usage", "--json").splitlines())
         assert next(row["principal"] for row in rows if row["resource"] == "connection_memory") == "app:ann"
-        cluster.quorate("security", "revoke", "app:ann")
+        cluster.run("security", "revoke", "app:ann")
         for web in held[:18]:
             assert status(web, "ann")[0] in (401, 429) and web.sock is None, "the connection has stayed open"
         assert status(held[19], "bob")[0] == 404 and held[19].sock is not None
 
 
-async def taken_lock(cluster: Cluster) -> None:
+async def taken_lock(cluster: AppCluster) -> None:
     """The program would end by itself long before the next regular renewal of its lease."""
-    holder = [cluster.program, "locks", cluster.profile("backend", 0), "run", "writer:a", "--reconnect-timeout", "3600"]
+    holder = [cluster.program, "locks", cluster.as_user("backend"), "run", "writer:a", "--reconnect-timeout", "3600"]
     holder += ["--", "sh", "-c", "echo started; exec sleep 30"]
     with subprocess.Popen(holder, cwd=cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout.readline() == b"started\n", process.stderr.read()
-        cluster.quorate("sessions", "close", "--filter", '$Principal is "backend"')
+        cluster.run("sessions", "close", "--filter", '$Principal is "backend"')
         assert process.wait() == 128 + signal.SIGTERM
 
 

@@ -7,11 +7,10 @@ import time
 from functools import partial
 from pathlib import Path
 
-import mqtt_packets as p
-
 from crowds import sockets
 from crowds.clients import QUOTA_EXCEEDED, Http, Mqtt, Refused, WebSocket
-from crowds.nodes import MIB, Checks, Cluster
+from crowds.nodes import MIB, AppCluster, Checks
+from testkit import mqtt_packets as p
 
 ROOT = Path(__file__).resolve().parents[3]
 TABLE = ROOT / "docs/reference/named-limits.md"
@@ -38,7 +37,7 @@ def fresh(name: str, client: str) -> str:
     return name if name in ("backend", "admin") else f"{name}-{client}"
 
 
-async def round_trip(cluster: Cluster, user: str, size: int = 100) -> None:
+async def round_trip(cluster: AppCluster, user: str, size: int = 100) -> None:
     for protocol in (Mqtt, WebSocket):
         name = fresh(user, protocol.__name__)
         path, value = f"{name}/{time.monotonic_ns()}", b"v" * size
@@ -50,14 +49,14 @@ async def round_trip(cluster: Cluster, user: str, size: int = 100) -> None:
         client.close()
 
 
-async def others_work(cluster: Cluster, newcomer: str) -> None:
+async def others_work(cluster: AppCluster, newcomer: str) -> None:
     for name in (newcomer, "backend", "admin"):
         await round_trip(cluster, name)
-        profile = cluster.profile(fresh(name, "native"), 0)
-        cluster.quorate("topics", "set", profile, f"{name}/native", newcomer, "--add=string")
+        profile = cluster.as_user(fresh(name, "native"))
+        cluster.run("topics", "set", profile, f"{name}/native", newcomer, "--add=string")
 
 
-async def connections(limit: str, cluster: Cluster) -> None:
+async def connections(limit: str, cluster: AppCluster) -> None:
     held: list[Mqtt] = []
 
     async def take_all(name: str) -> None:
@@ -80,20 +79,17 @@ async def connections(limit: str, cluster: Cluster) -> None:
         client.close()
 
 
-def restart_with_few_files(cluster: Cluster) -> None:
-    cluster.kill(0)
-    cluster.launcher = ["prlimit", f"--nofile={FILES}"]
-    cluster.start(0)
-    cluster.until(lambda: cluster.is_ready(0))
+def restart_with_few_files(cluster: AppCluster) -> None:
+    cluster.restart("n1", launcher=["prlimit", f"--nofile={FILES}"])
 
 
-async def open_files(cluster: Cluster) -> None:
+async def open_files(cluster: AppCluster) -> None:
     restart_with_few_files(cluster)
     await connections("open_files", cluster)
     assert "Too many open files" not in cluster.log()
 
 
-async def buffers(cluster: Cluster) -> None:
+async def buffers(cluster: AppCluster) -> None:
     """The crowd begins large uploads and never finishes them."""
     beginning = p.publish("stalled", bytes(MIB), qos=1)[:20_000]
     for newcomer, crowd in (("ann", ["greedy"] * 100), ("bob", cluster.users(100) * 2)):
@@ -123,7 +119,7 @@ async def buffers(cluster: Cluster) -> None:
         cluster.until(lambda: cluster.metric("buffer_bytes") == cluster.metric("transfers_waiting") == 0)
 
 
-async def stalled_uploads(cluster: Cluster) -> None:
+async def stalled_uploads(cluster: AppCluster) -> None:
     """A new user's large upload does not wait until each user of the crowd has had a turn."""
     beginning = p.publish("stalled", bytes(MIB), qos=1)[:20_000]
     held = await asyncio.gather(*(Mqtt(cluster, name).log_in() for name in cluster.users(100) * 3))
@@ -139,31 +135,31 @@ async def stalled_uploads(cluster: Cluster) -> None:
         client.close()
 
 
-async def socket_buffers(cluster: Cluster) -> None:
+async def socket_buffers(cluster: AppCluster) -> None:
     sockets.fill_state(cluster)
     for newcomer, users in (("ann", ["greedy"]), ("bob", cluster.users(100))):
         held = await sockets.overflow(cluster, users * (sockets.UPLOADERS // len(users)))
         await others_work(cluster, newcomer)
         for name in ("backend", "admin"):
             await round_trip(cluster, name, MIB)
-        usage = list(map(json.loads, cluster.quorate("sessions", "usage", "--json").splitlines()))
+        usage = list(map(json.loads, cluster.run("sessions", "usage", "--json").splitlines()))
         assert any(row["resource"] == "socket_bytes" for row in usage), usage
         for client in held:
             client.close()
         cluster.until(lambda: cluster.metric("socket_bytes") == cluster.metric("transfers_waiting") == 0)
 
 
-async def streamed_topics(cluster: Cluster) -> None:
+async def streamed_topics(cluster: AppCluster) -> None:
     """The paths that these event streams receive would not fit into the memory of the node."""
     lines = (json.dumps({"path": f"wide/{number:01000}", "value": "v"}) for number in range(WIDE_TOPICS))
     cluster.request("backend", "POST", "/v1/updates", "\n".join(lines).encode(), content_type="application/x-ndjson")
-    before = cluster.take_peak_mib(0)
+    before = cluster.take_peak_mib()
     held = [Http(cluster, name) for name in ["greedy"] * 100 + cluster.users(100)]
     for client in held:
         await client.subscribe("wide")
         for _ in range(WIDE_TOPICS):
             assert await client.receive() == b"v"
-    growth = cluster.take_peak_mib(0) - before
+    growth = cluster.take_peak_mib() - before
     assert growth < WIDE_GROWTH_MIB_MAX, f"the node has grown by {growth:.0f} MiB"
     await others_work(cluster, "ann")
     for client in held:

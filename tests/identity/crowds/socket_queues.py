@@ -1,15 +1,13 @@
 """Samples a node's memory together with the queues of its TCP sockets, which a container's memory limit also counts."""
 
-import re
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from edge_nodes import PORTS
-
-from crowds.nodes import MIB, Cluster
+from crowds.nodes import MIB, AppCluster
+from testkit.cluster import LISTENERS
 
 INTERVAL_S = 0.5
 ESTABLISHED, CLOSE_WAIT = "01", "08"
@@ -22,21 +20,16 @@ def queued_bytes(ports: set[int]) -> int:
     return sum(int(size, 16) for row in accepted if int(row[1][-4:], 16) in ports for size in row[4].split(":"))
 
 
-def resident_bytes(pid: int, figure: str) -> int:
-    found = re.search(rf"{figure}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    return int(found[1]) * 1024 if found else 0
-
-
 @contextmanager
-def peak_mib_with_sockets(cluster: Cluster, node: int, figure: str = "VmRSS") -> Iterator[Future[float]]:
+def peak_mib_with_sockets(cluster: AppCluster, node: str, figure: str = "VmRSS") -> Iterator[Future[float]]:
     """The result is available after the block."""
-    ports, pid, is_over = {cluster.port(key, node) for key in PORTS}, cluster.processes[node].pid, threading.Event()
+    ports, is_over = {cluster.port(listener, node) for listener in LISTENERS}, threading.Event()
 
     def sample() -> float:
-        peak = 0
+        peak = 0.0
         while not is_over.wait(INTERVAL_S):
-            peak = max(peak, resident_bytes(pid, figure) + queued_bytes(ports))
-        return peak / MIB
+            peak = max(peak, cluster.memory_mib(node, figure) + queued_bytes(ports) / MIB)
+        return peak
 
     with ThreadPoolExecutor(1) as sampler:
         try:

@@ -14,7 +14,7 @@ from functools import partial
 
 from crowds.clients import Client, Http, Mqtt, Refused, WebSocket
 from crowds.link import Link
-from crowds.nodes import MIB, Cluster
+from crowds.nodes import MIB, AppCluster
 
 RECEIVERS, UPLOADERS, BROWSERS, BURST_UPLOADERS = 1000, 500, 320, 3000
 # Their sockets need more memory than the node has.
@@ -41,8 +41,8 @@ def documents(folder: str) -> list[str]:
 class Crowd:
     """The clients of one phase, which all use one node. A phase calls `on_start` just before its transfers."""
 
-    cluster: Cluster
-    node: int
+    cluster: AppCluster
+    node: str
     on_start: Callable[[], None]
     quic_program: str
     clients: list[Client] = field(default_factory=list)
@@ -146,7 +146,7 @@ def over_quic(crowd: Crowd, action: str, count: int, bytes_per_s: float, paths: 
     cluster, value = crowd.cluster, large_value(f"QUIC {action} {count}")
     (cluster.directory / "tokens").write_text("\n".join(map(cluster.secret, cluster.users(count))))
     (cluster.directory / "value").write_bytes(value)
-    profile = cluster.profile("backend", crowd.node).removeprefix("--profile=")
+    profile = cluster.as_user("backend", crowd.node).removeprefix("--profile=")
     command = [crowd.quic_program, action, profile, "tokens", "value", str(bytes_per_s), *paths]
     with subprocess.Popen(
         command, cwd=cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from crowds.clients import WebSocket
-from crowds.nodes import MIB, Checks, Cluster
+from crowds.nodes import MIB, AppCluster, Checks
 
 SESSIONS, BATCH, ROUNDS = 4, 4, 2
 WAITED_MAX = 2
@@ -99,7 +99,7 @@ class Sender(WebSocket):
                     answered.append(position(index, offset))
 
 
-async def turns(make: Make, cluster: Cluster, senders: int = SESSIONS, rounds: int = ROUNDS) -> None:
+async def turns(make: Make, cluster: AppCluster, senders: int = SESSIONS, rounds: int = ROUNDS) -> None:
     status, answer = cluster.request("backend", "PUT", "/v1/topics/array", ARRAY, content_type="application/json")
     assert status == 201, answer
     writer = await Sender(cluster, "bob").log_in()

@@ -12,12 +12,11 @@ from contextlib import suppress
 from functools import partial
 from itertools import cycle, repeat
 
-import mqtt_packets as p
-
 from crowds.clients import Mqtt
-from crowds.nodes import MIB, Checks, Cluster
+from crowds.nodes import MIB, AppCluster, Checks
 from crowds.socket_queues import peak_mib_with_sockets
 from crowds.sockets import MEMORY_MIB, SETTINGS, UNFINISHED_BYTES, logged_in, upload_beginning, with_default_socket
+from testkit import mqtt_packets as p
 
 # The larger crowd exceeds the usual backlog of a listener.
 UPLOADERS, MANY_UPLOADERS = 2000, 8000
@@ -62,7 +61,7 @@ def flood(
     return count
 
 
-def upload(cluster: Cluster, topic: str, names: Iterator[str], until: float) -> Counter[str]:
+def upload(cluster: AppCluster, topic: str, names: Iterator[str], until: float) -> Counter[str]:
     outcomes: Counter[str] = Counter()
     while time.monotonic() < until:
         try:
@@ -73,7 +72,7 @@ def upload(cluster: Cluster, topic: str, names: Iterator[str], until: float) -> 
 
 
 async def upload_flood(
-    cluster: Cluster, wrong_token: str = "", uploaders: int = UPLOADERS, connects_first: bool = False
+    cluster: AppCluster, wrong_token: str = "", uploaders: int = UPLOADERS, connects_first: bool = False
 ) -> None:
     """With a wrong token, the crowd's requests wait for their refusal. One neighbour shows a new token each time."""
     authorization = f"Bearer {wrong_token}" if wrong_token else cluster.authorization("greedy")
@@ -85,7 +84,7 @@ async def upload_flood(
     await upload_beside(cluster, numbered, uploaders, connects_first, repeat(None))
 
 
-async def scattered_password_flood(cluster: Cluster) -> None:
+async def scattered_password_flood(cluster: AppCluster) -> None:
     """Unknown user names come from so many addresses that the limits for each address do not bound their sum."""
 
     def request(number: int) -> bytes:
@@ -96,7 +95,7 @@ async def scattered_password_flood(cluster: Cluster) -> None:
 
 
 async def upload_beside(
-    cluster: Cluster,
+    cluster: AppCluster,
     beginning: Callable[[int], bytes],
     uploaders: int,
     connects_first: bool,
@@ -104,11 +103,11 @@ async def upload_beside(
 ) -> None:
     for name in (*NEIGHBOURS, "greedy"):
         assert cluster.request(name, "PUT", f"/v1/topics/{name}", b"first")[0] == 201
-    cluster.put("newcomer", b"first", 0)
+    cluster.put("newcomer", b"first")
     users = {name: repeat(name) for name in NEIGHBOURS} | {"newcomer": cycle(cluster.users(200))}
     until = time.monotonic() + FLOOD_S
-    with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
-        port = cluster.port("web_listen", 0)
+    with peak_mib_with_sockets(cluster, "n1", "RssAnon") as peak:
+        port = cluster.port("web")
         connections, neighbours = await asyncio.gather(
             asyncio.to_thread(flood, port, beginning, until, uploaders, connects_first, sources),
             asyncio.gather(*(asyncio.to_thread(upload, cluster, *each, until) for each in users.items())),
@@ -119,7 +118,7 @@ async def upload_beside(
     assert all(set(outcomes) == {"200"} for outcomes in neighbours), neighbours
 
 
-async def connected_burst(cluster: Cluster) -> None:
+async def connected_burst(cluster: AppCluster) -> None:
     """The crowd has uploaded before, which has let its buffers grow. The node is paused, so it cannot react to the burst."""
     neighbour = await Mqtt(cluster, "ann").log_in()
     crowd = await logged_in(
@@ -129,12 +128,12 @@ async def connected_burst(cluster: Cluster) -> None:
     for client in crowd:
         client.link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNFINISHED_BYTES)
         await client.ask(p.publish("before", VALUE[:UNFINISHED_BYTES], qos=1), p.PUBACK)
-    with peak_mib_with_sockets(cluster, 0, "RssAnon") as peak:
-        cluster.processes[0].send_signal(signal.SIGSTOP)
+    with peak_mib_with_sockets(cluster, "n1", "RssAnon") as peak:
+        cluster.running["n1"].send_signal(signal.SIGSTOP)
         for client in crowd:
             client.link.socket.send(beginning)
         await asyncio.sleep(1.5)
-        cluster.processes[0].send_signal(signal.SIGCONT)
+        cluster.running["n1"].send_signal(signal.SIGCONT)
         await neighbour.publish("after", VALUE[:100_000])
         await asyncio.sleep(5)
     assert peak.result() < MEMORY_MIB, f"the node and its sockets have used {peak.result():.0f} MiB"

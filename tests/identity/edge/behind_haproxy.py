@@ -15,9 +15,17 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPResponse, HTTPSConnection
+from pathlib import Path
 from typing import NamedTuple
 
-from edge_nodes import PASSWORD, PATIENCE_S, Nodes, started
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from edge_nodes import PASSWORD, started
+
+from testkit import mqtt_packets as p
+from testkit.cluster import Cluster, Listener
+from testkit.ports import accepts
+from testkit.waiting import PATIENCE_S
 
 NODES = 3
 GUESSES = 8
@@ -26,14 +34,14 @@ BALANCER, X_FORWARDED_FOR, FORWARDED = "127.0.0.201", "127.0.0.202", "127.0.0.20
 FORGED = {"X-Forwarded-For": "192.0.2.1", "Forwarded": 'for=192.0.2.1;x="'}
 TERMINATING = "mode http\n  bind 127.0.0.1:{port} ssl crt proxy.pem\n  http-reuse always\n  "
 PASSING = "mode tcp\n  bind 127.0.0.1:{port}"
-REENCRYPTING = "ssl verify required ca-file pki/ca.pem source"
+REENCRYPTING = "ssl verify required ca-file ca.pem source"
 
 
 class Front(NamedTuple):
     """A port of HAProxy."""
 
     number: int
-    target: str
+    target: Listener
     options: str
     server_options: str
 
@@ -43,35 +51,30 @@ class Front(NamedTuple):
 
 
 WEB = {
-    "PROXY version 2": Front(0, "web_listen", PASSING, f"send-proxy-v2 source {BALANCER}"),
-    "X-Forwarded-For": Front(1, "web_listen", TERMINATING + "option forwardfor", f"{REENCRYPTING} {X_FORWARDED_FOR}"),
+    "PROXY version 2": Front(0, "web", PASSING, f"send-proxy-v2 source {BALANCER}"),
+    "X-Forwarded-For": Front(1, "web", TERMINATING + "option forwardfor", f"{REENCRYPTING} {X_FORWARDED_FOR}"),
     "Forwarded": Front(
-        2, "web_listen", TERMINATING + "http-request add-header Forwarded for=%[src]", f"{REENCRYPTING} {FORWARDED}"
+        2, "web", TERMINATING + "http-request add-header Forwarded for=%[src]", f"{REENCRYPTING} {FORWARDED}"
     ),
 }
-MQTT = Front(3, "mqtt_listen", PASSING, f"send-proxy source {BALANCER}")
-MQTT_TLS = Front(4, "mqtt_tls_listen", PASSING, f"send-proxy-v2 proxy-v2-options crc32c source {BALANCER}")
+MQTT = Front(3, "mqtt", PASSING, f"send-proxy source {BALANCER}")
+MQTT_TLS = Front(4, "mqtt_tls", PASSING, f"send-proxy-v2 proxy-v2-options crc32c source {BALANCER}")
 
 
-def port_of(nodes: Nodes, front: Front) -> int:
+def port_of(nodes: Cluster, front: Front) -> int:
     return nodes.first_port + 10 * NODES + front.number
 
 
-def configuration(nodes: Nodes) -> str:
+def configuration(nodes: Cluster) -> str:
     lines = ["global", "  maxconn 400", "  nbthread 1", "defaults", "  balance roundrobin"]
     lines += [f"  timeout {kind} {PATIENCE_S}s" for kind in ("connect", "client", "server")]
     for front in [*WEB.values(), MQTT, MQTT_TLS]:
         lines += [f"listen front{front.number}", "  " + front.options.format(port=port_of(nodes, front))]
         # Each node has its own limit, so a guesser and its neighbour have to meet at one.
-        lines.append(f"  use-server n0 if {{ src {' '.join(map(front.client, range(3, 7)))} }}")
-        for node in range(NODES):
-            lines.append(f"  server n{node} 127.0.0.1:{nodes.port(front.target, node)} {front.server_options}")
+        lines.append(f"  use-server n1 if {{ src {' '.join(map(front.client, range(3, 7)))} }}")
+        for node in nodes.names:
+            lines.append(f"  server {node} {nodes.address(front.target, node)} {front.server_options}")
     return "\n".join(lines) + "\n"
-
-
-def accepts(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def basic(password: str) -> dict[str, str]:
@@ -79,13 +82,11 @@ def basic(password: str) -> dict[str, str]:
 
 
 def mqtt_connect(password: str) -> bytes:
-    texts = b"".join(len(text).to_bytes(2) + text.encode() for text in ("", "admin", password))
-    body = b"\x00\x04MQTT\x04\xc2\x00\x00" + texts
-    return bytes([0x10, len(body)]) + body
+    return p.connect(user="admin", password=password, version=4)
 
 
 class BehindHaproxy(unittest.TestCase):
-    nodes: Nodes
+    nodes: Cluster
     tls: ssl.SSLContext
 
     def send(
@@ -111,7 +112,7 @@ class BehindHaproxy(unittest.TestCase):
             return answer.read(6)[5]
 
     def unchecked_guesses(self) -> float:
-        return sum(float(line.split()[-1]) for line in self.nodes.metrics() if '="unchecked"' in line)
+        return self.nodes.metric(r"\w+", label='="unchecked"')
 
     def assert_limited(self, guess: Callable[[str], int], wrong: int) -> None:
         """Guesses until the node refuses to check them. Only those that the limit allows get the answer `wrong`."""
@@ -128,7 +129,7 @@ class BehindHaproxy(unittest.TestCase):
 
     def assert_audited(self, act: str, address: str) -> None:
         def is_audited() -> bool:
-            records = self.nodes.quorate("audit", "--json", "--act", act).splitlines()
+            records = self.nodes.run("audit", "--json", "--act", act).splitlines()
             return any(json.loads(record).get("address") == address for record in records)
 
         self.nodes.until(is_audited)
@@ -178,20 +179,18 @@ class BehindHaproxy(unittest.TestCase):
         self.assertEqual(self.connack_over_websocket(port, front.client(6), PASSWORD), 0)
 
     def test_mqtt_clients_have_their_addresses(self) -> None:
-        for front, options in [(MQTT, []), (MQTT_TLS, ["--cafile", "pki/ca.pem"])]:
+        for front, options in [(MQTT, []), (MQTT_TLS, ["--cafile", "ca.pem"])]:
             source, topic = front.client(1), f"mqtt/{front.number}"
             options += ["-h", "127.0.0.1", "-p", str(port_of(self.nodes, front)), "-A", source]
             options += ["-u", "admin", "-P", PASSWORD, "-t", topic, "-q", "1"]
             with self.nodes.background("received", "mosquitto_sub", *options, "-C", "1") as received:
                 self.nodes.until(lambda: bool(self.nodes.sessions(f"$ClientIP is '{source}'")))
-                self.nodes.run("mosquitto_pub", *options, "-r", "-m", "through the proxy")
+                self.nodes.run(*options, "-r", "-m", "through the proxy", program="mosquitto_pub")
                 self.nodes.until(lambda: "through the proxy" in received.read_text())
             self.assert_audited("log-in", source)
 
     def test_the_headers_of_other_clients_are_ignored(self) -> None:
-        events = self.send(
-            self.nodes.port("web_listen"), "127.0.9.1", "GET", "/v1/events?select=greeting", basic(PASSWORD)
-        )
+        events = self.send(self.nodes.port("web"), "127.0.9.1", "GET", "/v1/events?select=greeting", basic(PASSWORD))
         self.assertTrue(any(b"hello" in line for line in events))
         self.assertEqual(len(self.nodes.sessions("$ClientIP is '127.0.9.1'")), 1)
 
@@ -199,7 +198,7 @@ class BehindHaproxy(unittest.TestCase):
         header, connect = b"PROXY TCP4 192.0.2.1 127.0.0.1 1 2\r\n", mqtt_connect(PASSWORD)
 
         def answer(source: str, first: bytes) -> bytes:
-            address = ("127.0.0.1", self.nodes.port("mqtt_listen"))
+            address = ("127.0.0.1", self.nodes.port("mqtt"))
             with closing(socket.create_connection(address, PATIENCE_S, (source, 0))) as client:
                 client.sendall(first + connect)
                 try:
@@ -224,14 +223,14 @@ class BehindHaproxy(unittest.TestCase):
 def main(program: str, port: str = "22940") -> None:
     proxies = {"client_proxy_protocol": BALANCER, "client_x_forwarded_for": X_FORWARDED_FOR}
     with started(program, int(port), NODES, client_forwarded=FORWARDED, **proxies) as nodes:
-        nodes.quorate("topics", "set", "greeting", "hello", "--add", "string")
-        identity = [(nodes.directory / "pki" / name).read_text() for name in ("n1.pem", "n1.key")]
+        nodes.run("topics", "set", "greeting", "hello", "--add", "string")
+        identity = [(nodes.directory / "n1" / name).read_text() for name in ("node.pem", "node.key")]
         (nodes.directory / "proxy.pem").write_text("".join(identity))
         (nodes.directory / "haproxy.cfg").write_text(configuration(nodes))
         with nodes.background("haproxy.log", "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg"):
             nodes.until(lambda: accepts(port_of(nodes, MQTT_TLS)))
             BehindHaproxy.nodes = nodes
-            BehindHaproxy.tls = ssl.create_default_context(cafile=nodes.directory / "pki/ca.pem")
+            BehindHaproxy.tls = ssl.create_default_context(cafile=nodes.directory / "ca.pem")
             unittest.main(argv=sys.argv[:1])
 
 

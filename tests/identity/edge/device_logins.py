@@ -8,8 +8,15 @@ import socket
 import ssl
 import sys
 import unittest
+from pathlib import Path
 
-from edge_nodes import PASSWORD, PATIENCE_S, Nodes, started
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from edge_nodes import PASSWORD, started
+
+from testkit import mqtt_packets as p
+from testkit.cluster import Cluster
+from testkit.waiting import PATIENCE_S
 
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
 CLIENT = "extendedKeyUsage=clientAuth"
@@ -20,11 +27,11 @@ RULES = 'set "DEVICE" template "devices/{$Subject}" permissions [SELECT_TOPIC RE
 
 
 class Devices(unittest.TestCase):
-    nodes: Nodes
+    nodes: Cluster
 
     def authority(self, name: str, is_trusted: bool = True) -> None:
         request = f"req -x509 {NEW_KEY} -keyout {name}.key -out {name}.pem -subj /CN={name} -days 30"
-        self.nodes.run("openssl", *request.split(), "-addext", "keyUsage=critical,keyCertSign")
+        self.nodes.run(*request.split(), "-addext", "keyUsage=critical,keyCertSign", program="openssl")
         if is_trusted:
             self.nodes.apply(self.trust(name, f"{name}.pem"))
 
@@ -34,19 +41,19 @@ class Devices(unittest.TestCase):
 
     def issue(self, name: str, issuer: str, extensions: str = CLIENT, days: int = 9, key: str = NEW_KEY) -> None:
         """Creates NAME.pem and NAME.key."""
-        self.nodes.run("openssl", *f"req {key} -keyout {name}.key -out request -subj /CN={name}".split())
+        self.nodes.run(*f"req {key} -keyout {name}.key -out request -subj /CN={name}".split(), program="openssl")
         (self.nodes.directory / "extensions").write_text(extensions)
         signing = f"x509 -req -in request -CA {issuer}.pem -CAkey {issuer}.key -days {days} -out {name}.pem"
-        self.nodes.run("openssl", *signing.split(), *(["-extfile", "extensions"] if extensions else []))
+        self.nodes.run(*signing.split(), *(["-extfile", "extensions"] if extensions else []), program="openssl")
 
     def options(self, device: str | None) -> list[str]:
         shown = ["--cert", f"{device}.pem", "--key", f"{device}.key"] if device else []
-        return ["-h", "127.0.0.1", "-p", str(self.nodes.port("mqtt_tls_listen")), "--cafile", "pki/ca.pem", *shown]
+        return ["-h", "127.0.0.1", "-p", str(self.nodes.port("mqtt_tls")), "--cafile", "ca.pem", *shown]
 
     def publish(self, device: str | None, *options: str) -> int:
         """Writes to the device's own topic, and returns the exit code."""
         message = ["-t", f"devices/{device}", "-m", "on", "-r", "-q", "1"]
-        return self.nodes.attempt("mosquitto_pub", *self.options(device), *message, *options).returncode
+        return self.nodes.attempt(*self.options(device), *message, *options, program="mosquitto_pub").returncode
 
     def assert_refused(self, device: str, cause: str) -> None:
         self.assertIn(self.publish(device), (BAD_CREDENTIALS, NOT_AUTHORIZED))
@@ -61,7 +68,9 @@ class Devices(unittest.TestCase):
         with self.nodes.background("received", *subscribe) as received:
             self.nodes.until(lambda: "devices/pump on" in received.read_text())
             session = self.nodes.sessions("$Principal is 'fleet:pump'")[0]
-        ends = self.nodes.run("openssl", "x509", "-in", "pump.pem", "-noout", "-enddate").strip().partition("=")[2]
+        ends = (
+            self.nodes.run("x509", "-in", "pump.pem", "-noout", "-enddate", program="openssl").strip().partition("=")[2]
+        )
         self.assertEqual(session["roles"], ["DEVICE"])
         self.assertEqual(int(session["properties"]["$ExpiryTime"]), 1_000 * ssl.cert_time_to_seconds(ends))
 
@@ -71,13 +80,13 @@ class Devices(unittest.TestCase):
         self.issue("valve", "factory", key="-newkey rsa:2048 -noenc")
         chain = [(self.nodes.directory / name).read_text() for name in ("valve.pem", "factory.pem")]
         (self.nodes.directory / "valve.pem").write_text("".join(chain))
-        tls = ssl.create_default_context(cafile=self.nodes.directory / "pki/ca.pem")
+        tls = ssl.create_default_context(cafile=self.nodes.directory / "ca.pem")
         tls.maximum_version = ssl.TLSVersion.TLSv1_2
         tls.load_cert_chain(self.nodes.directory / "valve.pem", self.nodes.directory / "valve.key")
         with tls.wrap_socket(socket.socket(), server_hostname="127.0.0.1") as device:
             device.settimeout(PATIENCE_S)
-            device.connect(("127.0.0.1", self.nodes.port("mqtt_tls_listen")))
-            device.sendall(b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x00\x00\x00")
+            device.connect(("127.0.0.1", self.nodes.port("mqtt_tls")))
+            device.sendall(p.connect(version=4))
             self.assertEqual(device.recv(4), b"\x20\x02\x00\x00")
             self.assertEqual(len(self.nodes.sessions("$Principal is 'root:valve'")), 1)
 
@@ -111,7 +120,7 @@ class Devices(unittest.TestCase):
         for device in ("lost", "kept"):
             self.issue(device, "rented")
             self.assertEqual(self.publish(device), 0)
-        self.nodes.quorate("security", "revoke", "rented:lost")
+        self.nodes.run("security", "revoke", "rented:lost")
         self.assertIn(self.publish("lost"), (BAD_CREDENTIALS, NOT_AUTHORIZED))
         self.assertEqual(self.publish("kept"), 0)
         self.nodes.apply('remove authority "rented"')
@@ -123,21 +132,21 @@ class Devices(unittest.TestCase):
         self.issue("admin", "lookalike")
         for device in ("n1", "admin"):
             self.nodes.write_profile("device.toml", f'certificate = "{device}.pem"\nkey = "{device}.key"')
-            write = [self.nodes.program, "topics", "--profile", "device.toml", "set", "--add", "string"]
+            write = ["topics", "--profile", "device.toml", "set", "--add", "string"]
             self.nodes.run(*write, f"devices/{device}", "on")
             self.assertNotEqual(self.nodes.attempt(*write, "devices/neighbour", "on").returncode, 0)
 
     def test_the_certificates_of_the_cluster_still_name_principals(self) -> None:
         self.authority("beside")
-        self.nodes.quorate("cert", "client", "admin", "--dir", "own", "--ca", "pki")
+        self.nodes.run("cert", "client", "admin", "--dir", "own", "--ca", ".")
         self.nodes.write_profile("own.toml", 'certificate = "own/admin.pem"\nkey = "own/admin.key"')
-        self.nodes.quorate("topics", "--profile", "own.toml", "set", "--add", "string", "anywhere", "on")
+        self.nodes.run("topics", "--profile", "own.toml", "set", "--add", "string", "anywhere", "on")
 
     def test_a_statement_with_a_private_key_or_without_a_ca_is_refused(self) -> None:
         self.authority("careless", is_trusted=False)
         self.issue("leaf", "careless")
         for files, reason in [(["careless.pem", "careless.key"], "private key"), (["leaf.pem"], "CA:TRUE")]:
-            refused = self.nodes.attempt(self.nodes.program, "security", "apply", "-", stdin=self.trust("bad", *files))
+            refused = self.nodes.attempt("security", "apply", "-", stdin=self.trust("bad", *files))
             self.assertNotEqual(refused.returncode, 0)
             self.assertIn(reason, refused.stderr)
 

@@ -6,7 +6,6 @@ curl appends to a time series through HAProxy, and retries with idempotency keys
 
 import argparse
 import json
-import shutil
 import ssl
 import subprocess
 import sys
@@ -16,12 +15,19 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPResponse, HTTPSConnection
+from pathlib import Path
 from typing import Any, NamedTuple
 
-from behind_haproxy import accepts
-from edge_nodes import PATIENCE_S, Nodes, started
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from edge_nodes import started
+
+from testkit.cluster import Cluster
+from testkit.ports import accepts
+from testkit.waiting import PATIENCE_S
 
 NODES = 3
+NAMES = ("n1", "n2", "n3")
 WRITERS = 10
 APPENDS_PER_CURL = 10
 PAGE_EVENTS = 1000
@@ -34,28 +40,26 @@ class Answer(NamedTuple):
     is_replayed: bool
 
 
-def proxy_port(nodes: Nodes) -> int:
+def proxy_port(nodes: Cluster) -> int:
     return nodes.first_port + 10 * NODES
 
 
-def configuration(nodes: Nodes) -> str:
+def configuration(nodes: Cluster) -> str:
     lines = ["global", "  maxconn 400", "  nbthread 1", "listen web", "  mode http", "  balance roundrobin"]
     lines += [f"  bind 127.0.0.1:{proxy_port(nodes)}", "  option redispatch 1", "  http-reuse always"]
     lines += [f"  timeout {kind} {PATIENCE_S}s" for kind in ("connect", "client", "server")]
-    for node in range(NODES):
-        lines.append(
-            f"  server n{node} 127.0.0.1:{nodes.port('web_listen', node)} ssl verify required ca-file pki/ca.pem"
-        )
+    for node in nodes.names:
+        lines.append(f"  server {node} {nodes.address('web', node)} ssl verify required ca-file ca.pem")
     return "\n".join(lines) + "\n"
 
 
 class HttpCase(unittest.TestCase):
-    nodes: Nodes
+    nodes: Cluster
     tokens: dict[str, str]
 
-    def connect(self, node: int) -> HTTPSConnection:
-        tls = ssl.create_default_context(cafile=self.nodes.directory / "pki/ca.pem")
-        return HTTPSConnection("127.0.0.1", self.nodes.port("web_listen", node), timeout=PATIENCE_S, context=tls)
+    def connect(self, node: str) -> HTTPSConnection:
+        tls = ssl.create_default_context(cafile=self.nodes.directory / "ca.pem")
+        return HTTPSConnection("127.0.0.1", self.nodes.port("web", node), timeout=PATIENCE_S, context=tls)
 
     def send(self, *request: Any, **options: Any) -> Answer:
         """Repeats a request after status 503, with which a node reports an election and changes nothing."""
@@ -70,7 +74,7 @@ class HttpCase(unittest.TestCase):
         body: Any = None,
         key: str | None = None,
         *,
-        node: int = 0,
+        node: str = "n1",
         user: str = "admin",
         headers: dict[str, str] | None = None,
     ) -> Answer:
@@ -94,7 +98,7 @@ class HttpCase(unittest.TestCase):
         """Sends a write, and checks that each node replays its answer."""
         first = self.send(request, body, key, **options)
         self.assertTrue(first.status < 300 and not first.is_replayed, first)
-        for node in range(NODES):
+        for node in NAMES:
             self.assertEqual(self.send(request, body, key, node=node, **options), first._replace(is_replayed=True))
         return first
 
@@ -103,30 +107,27 @@ class HttpCase(unittest.TestCase):
 
     def add_series(self, path: str) -> None:
         properties = ["--property", "TIME_SERIES=true", "--property", "TIME_SERIES_RETAINED_RANGE=limit 100000"]
-        self.nodes.quorate("topics", "add", path, "json", *properties)
+        self.nodes.run("topics", "add", path, "json", *properties)
 
     def series(self, path: str) -> list[Any]:
         values: list[Any] = []
         while True:
             bounds = ["--from", str(len(values)), "--to", str(len(values) + PAGE_EVENTS - 1)]
-            page = self.nodes.quorate(
-                "topics", "series", path, "--json", "--limit", str(PAGE_EVENTS), *bounds
-            ).splitlines()
+            page = self.nodes.run("topics", "series", path, "--json", "--limit", str(PAGE_EVENTS), *bounds).splitlines()
             values += [json.loads(line)["value"] for line in page]
             if len(page) < PAGE_EVENTS:
                 return values
 
-    def start(self, *stopped: int) -> None:
-        for node in stopped:
-            self.nodes.start(node)
-        self.nodes.until(lambda: all(map(self.nodes.is_ready, range(NODES))))
+    def start(self, *stopped: str) -> None:
+        self.nodes.start(*stopped)
+        self.nodes.ready()
 
 
 class Keys(HttpCase):
     def subscribe(self, path: str) -> HTTPResponse:
         """Returns when the subscription is in place. The topic `mark` is selected too."""
         self.send("PUT topics/mark", "begin")
-        web = self.enterContext(closing(self.connect(0)))
+        web = self.enterContext(closing(self.connect("n1")))
         web.request(
             "GET", f"/v1/events?select=mark&select={path}", headers={"Authorization": f"Bearer {self.tokens['admin']}"}
         )
@@ -171,7 +172,7 @@ class Keys(HttpCase):
             ("POST topics/reused", 1),
             ("DELETE topics/reused", None),
         ]:
-            answer = self.send(request, body, "reused", node=1)
+            answer = self.send(request, body, "reused", node="n2")
             self.assertEqual((answer.status, answer.body.get("code")), (422, 326), request)
         self.assertEqual((self.read("reused").body, self.read("other").status), (1, 404))
 
@@ -217,7 +218,7 @@ class Keys(HttpCase):
         self.add_series("lines")
         lines = [{"path": "lines", "value": number, "key": f"line-{number}"} for number in range(3)]
         first = self.send("POST updates", lines[:2]).body
-        again = self.send("POST updates", [*lines, lines[2], lines[0] | {"value": 9}], node=1).body
+        again = self.send("POST updates", [*lines, lines[2], lines[0] | {"value": 9}], node="n2").body
         self.assertEqual((again[:2], again[2]["index"]), (first, again[3]["index"]))
         self.assertEqual(again[4]["error"]["code"], 326)
         self.assertEqual(self.series("lines"), [0, 1, 2])
@@ -225,7 +226,9 @@ class Keys(HttpCase):
     def test_concurrent_repeats_all_succeed(self) -> None:
         self.add_series("raced")
         with ThreadPoolExecutor(9) as pool:
-            answers = list(pool.map(lambda n: self.send("PUT topics/raced", 1, "raced", node=n % NODES), range(9)))
+            answers = list(
+                pool.map(lambda n: self.send("PUT topics/raced", 1, "raced", node=NAMES[n % NODES]), range(9))
+            )
         self.assertEqual([answer[:2] for answer in answers], [(200, answers[0].body)] * 9)
         self.assertEqual((sum(answer.is_replayed for answer in answers), self.series("raced")), (8, [1]))
 
@@ -239,9 +242,9 @@ class Keys(HttpCase):
 class Reads(HttpCase):
     def test_another_node_includes_a_write(self) -> None:
         for value in range(12):
-            version = self.send("PUT topics/fresh", value, node=value % NODES).body["index"]
+            version = self.send("PUT topics/fresh", value, node=NAMES[value % NODES]).body["index"]
             option = f"at_least={version}" if value % 2 else "read=linearizable"
-            other = (value + 1) % NODES
+            other = NAMES[(value + 1) % NODES]
             self.assertEqual(self.send(f"GET topics/fresh?{option}", node=other).body, value)
             listed = self.send(f"GET topics?select=fresh&{option}", node=other).body
             self.assertEqual(listed["topics"][0]["version"], version)
@@ -255,16 +258,15 @@ class Reads(HttpCase):
         entries = [write(0)]
         wanted = entries[0] + 8
         with ThreadPoolExecutor(1) as pool:
-            reading = pool.submit(self.send, f"GET topics/future?at_least={wanted}.0", node=1)
+            reading = pool.submit(self.send, f"GET topics/future?at_least={wanted}.0", node="n2")
             while entries[-1] < wanted:
                 entries.append(write(len(entries)))
         self.assertGreaterEqual(reading.result().body, len(entries) - 2)
 
     def test_a_lone_node_answers_no_linearizable_read(self) -> None:
         self.send("PUT topics/lone", 1)
-        self.addCleanup(self.start, 1, 2)
-        for node in (1, 2):
-            self.nodes.kill(node)
+        self.addCleanup(self.start, "n2", "n3")
+        self.nodes.kill("n2", "n3")
         self.assertIn(self.send_once("GET topics/lone?read=linearizable").status, (503, 504))
 
 
@@ -288,8 +290,8 @@ class Retries(HttpCase):
     def test_each_append_is_stored_once(self) -> None:
         self.add_series("appended")
         self.failures: list[str] = []
-        faults = [[kill % NODES] for kill in range(self.kills)]
-        faults.insert(self.kills // 2, list(range(NODES)))
+        faults = [[NAMES[kill % NODES]] for kill in range(self.kills)]
+        faults.insert(self.kills // 2, list(NAMES))
         batches = [range(first, first + APPENDS_PER_CURL) for first in range(0, self.appends, APPENDS_PER_CURL)]
         replayed = 0
         with ThreadPoolExecutor(WRITERS) as pool:
@@ -298,8 +300,7 @@ class Retries(HttpCase):
                 progress = threading.Semaphore(0)
                 writing = [pool.submit(self.append, batch, progress) for batch in batches[turn :: len(faults)]]
                 self.assertTrue(progress.acquire(timeout=PATIENCE_S))
-                for node in victims:
-                    self.nodes.kill(node)
+                self.nodes.kill(*victims)
                 self.start(*victims)
                 replayed += sum(write.result() for write in writing)
         print(
@@ -312,14 +313,11 @@ class Retries(HttpCase):
     def test_keys_survive_a_restore_together_with_their_writes(self) -> None:
         self.add_series("restored")
         first = self.send("PUT topics/restored", 1, "before")
-        self.nodes.quorate("backup", "keys.backup")
+        self.nodes.run("backup", "keys.backup")
         self.send("PUT topics/restored", 2, "after")
-        for node in range(NODES):
-            self.nodes.kill(node)
-            shutil.rmtree(self.nodes.directory / f"n{node + 1}")
-        self.nodes.quorate("restore", "keys.backup", "n1", "--name", "n1")
-        self.start(*range(NODES))
-        self.assertEqual(self.send("PUT topics/restored", 1, "before", node=1), first._replace(is_replayed=True))
+        self.nodes.restore("keys.backup")
+        self.start(*NAMES)
+        self.assertEqual(self.send("PUT topics/restored", 1, "before", node="n2"), first._replace(is_replayed=True))
         self.send_to_all("PUT topics/restored", 2, "after")
         self.assertEqual(self.series("restored"), [1, 2])
 
@@ -327,7 +325,7 @@ class Retries(HttpCase):
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
-    parser.add_argument("port", nargs="?", type=int, default=22940)
+    parser.add_argument("port", nargs="?", type=int, default=22840)
     parser.add_argument("--full", action="store_true")
     arguments = parser.parse_intermixed_args()
     if arguments.full:
@@ -340,9 +338,7 @@ def main() -> None:
             'add principal "ann" "a long password" ["ADMINISTRATOR"]\nadd principal "guest" "a long password" []'
         )
         HttpCase.nodes = nodes
-        HttpCase.tokens = {
-            user: nodes.quorate("security", "add-token", user).strip() for user in ("admin", "ann", "guest")
-        }
+        HttpCase.tokens = {user: nodes.run("security", "add-token", user).strip() for user in ("admin", "ann", "guest")}
         (nodes.directory / "haproxy.cfg").write_text(configuration(nodes))
         with nodes.background("haproxy.log", "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg"):
             nodes.until(lambda: accepts(proxy_port(nodes)))

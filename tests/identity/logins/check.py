@@ -8,8 +8,7 @@ import unittest
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from logins.exact_changes import ExactChanges
 from logins.list_changes import ListChanges

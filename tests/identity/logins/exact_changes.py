@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import Any
 
 from crowds.clients import WebSocket
-from crowds.nodes import Cluster, started
+from crowds.nodes import AppCluster, started
 
 ROOMS = "abcd"
 RULES = """isolate path "rooms"
@@ -22,7 +22,7 @@ set "GUEST" path "rooms/a" permissions [READ_TOPIC]"""
 class Backend:
     """Makes random changes, and records what one session must receive."""
 
-    def __init__(self, cluster: Cluster, admin: WebSocket, session: str, selected: str) -> None:
+    def __init__(self, cluster: AppCluster, admin: WebSocket, session: str, selected: str) -> None:
         self.cluster, self.admin, self.session, self.selected = cluster, admin, session, set(selected)
         self.rooms: set[str] = set()
         self.is_guest, self.guest_room = False, "a"

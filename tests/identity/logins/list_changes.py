@@ -54,7 +54,7 @@ class ListChanges(unittest.IsolatedAsyncioTestCase):
         self.assertLess(status, 300, answer)
 
     def assign(self, *rooms: str) -> None:
-        self.cluster.quorate(
+        self.cluster.run(
             "sessions", "set", "--filter", '$Principal is "backend:ann"', "--property", f"Rooms={json.dumps(rooms)}"
         )
 
@@ -64,7 +64,7 @@ class ListChanges(unittest.IsolatedAsyncioTestCase):
         )
 
     def stream(self, rooms: list[str], after: str = "") -> HTTPResponse:
-        web = self.enterContext(closing(HTTPConnection("127.0.0.1", self.cluster.port("web_listen"), timeout=30)))
+        web = self.enterContext(closing(HTTPConnection("127.0.0.1", self.cluster.port("web"), timeout=30)))
         ticket = self.ticket(properties={"Rooms": rooms})
         web.request("GET", f"/v1/events?select=?rooms//&ticket={ticket}&lastEventId={after}")
         return web.getresponse()

@@ -12,11 +12,13 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-import mqtt_packets
 from crowds.clients import Mqtt, Refused, WebSocket
-from crowds.nodes import Cluster, started
+from crowds.nodes import AppCluster, started
 
-from logins.mock import DISCOVERY, Key, Mock, certify, serving
+from logins.certificates import certify, server_tls
+from testkit import mqtt_packets
+from testkit.issuer import Issuer
+from testkit.provider import DISCOVERY, Provider, serving
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/secure/providers.md"
 # For each provider of the page: the claims that differ from the usual ones, and the resulting subject.
@@ -35,22 +37,32 @@ FORMS: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
+class Key(Issuer):
+    """Signs a token for `ann` that lasts an hour, unless the claims say otherwise."""
+
+    def __init__(self, cluster: AppCluster, name: str) -> None:
+        super().__init__("urn:i", cluster.directory / f"{name}.key", "API", "rsa", name)
+
+    def sign(self, claims: dict[str, Any], **header: str) -> str:
+        usual = {"sub": "ann", "iat": time.time(), "exp": int(time.time()) + 3600}
+        return super().sign(usual | claims, **{"typ": "JWT"} | header)
+
+
 class Providers(unittest.TestCase):
     program: str
     port: int
-    cluster: Cluster
-    mock: Mock
+    cluster: AppCluster
+    mock: Provider
     key: Key
 
     @classmethod
     def setUpClass(cls) -> None:
         cluster = cls.cluster = cls.enterClassContext(started(cls.program, cls.port, 1, {}))
         certify(cluster, "root")
-        cls.mock = cls.enterClassContext(serving(cluster, cls.port + 10))
+        cls.mock = cls.enterClassContext(serving(cls.port + 10, server_tls(cluster)))
         cls.key = Key(cluster, "first")
         (cluster.directory / "account").write_text("of-node\n")
-        cluster.kill(0)
-        cluster.variables[0] |= {
+        cluster.variables["n1"] |= {
             "SSL_CERT_FILE": "root.pem",
             "NO_PROXY": "127.0.0.1",
             "ISSUER_TOKEN_FILES": f"{cls.mock.origin}=account",
@@ -59,24 +71,23 @@ class Providers(unittest.TestCase):
             "QUORATE_TELEMETRY_TRACE_ONE_IN": "1",
             "QUORATE_CLIENT_PROXY_PROTOCOL": "127.0.0.2",
         }
-        cluster.start(0)
-        cluster.until(lambda: cluster.is_ready(0))
+        cluster.restart("n1")
 
     def setUp(self) -> None:
         self.mock.issuer, self.mock.keys = self.mock.origin, [self.key.public]
-        self.addCleanup(self.cluster.attempt, self.cluster.program, "security", "apply", "-", stdin='remove issuer "i"')
+        self.addCleanup(self.cluster.attempt, "security", "apply", "-", stdin='remove issuer "i"')
 
     def trust(self, options: str = "", url: str = "urn:i", keys: Any = None) -> None:
         text = json.dumps(json.dumps({"keys": keys or [self.key.public]}))
         self.cluster.apply(f'trust issuer "i" url "{url}" audience "API" roles ["USER"] keys {text} {options}')
 
     def token(self, alg: str = "RS256", typ: str = "JWT", **claims: Any) -> str:
-        return self.key.sign({"iss": "urn:i"} | claims, alg, typ)
+        return self.key.sign(claims, alg=alg, typ=typ)
 
     def explain(self, token: str) -> Any:
         """Also checks that a login agrees."""
         cluster = self.cluster
-        done = cluster.attempt(cluster.program, "security", "explain-token", "-", "--json", stdin=token)
+        done = cluster.attempt("security", "explain-token", "-", "--json", stdin=token)
         self.assertTrue(done.stdout, done.stderr)
         report = json.loads(done.stdout)
         cluster.secrets["user"] = token
@@ -133,9 +144,7 @@ class Providers(unittest.TestCase):
             (f'require claim "/a" value {json.dumps([str(it) for it in range(1025)])}', "1024"),
         ):
             rule = f'trust issuer "i" url "{url}" audience "API" roles [] {options}'
-            self.assertIn(
-                problem, self.cluster.attempt(self.cluster.program, "security", "check", "-", stdin=rule).stderr
-            )
+            self.assertIn(problem, self.cluster.attempt("security", "check", "-", stdin=rule).stderr)
 
     def test_tokens_for_other_purposes_are_refused(self) -> None:
         self.trust()
@@ -152,7 +161,7 @@ class Providers(unittest.TestCase):
     def test_a_backdated_token_is_accepted_right_after_a_revocation(self) -> None:
         self.trust("backdated 300 seconds")
         older = self.token(sub="bob", iat=time.time() - 300)
-        self.cluster.quorate("security", "revoke", "i:bob")
+        self.cluster.run("security", "revoke", "i:bob")
         self.assertIn("revocation", self.verdict(older))
         self.assertEqual(self.verdict(self.token(sub="bob", iat=time.time() - 299)), "i:bob")
 
@@ -165,17 +174,17 @@ class Providers(unittest.TestCase):
             map issuer "i" claim "/https://app.example/roles" value "a" to roles ["B"]
             set "A" template "tenants/{$Each Tenants}" permissions [READ_TOPIC]""")
         claims = {"organization": {"acme": {"id": "1"}}, "groups": ["/acme"], "https://app.example/roles": ["a"]}
-        token = self.key.sign({"iss": "urn:i"} | claims)
+        token = self.key.sign(claims)
         report = self.explain(token)
         self.assertEqual((report["roles"], report["properties"]["Organizations"]), (["A", "USER"], '["acme"]'))
         self.assertIn(
-            "may: [READ_TOPIC] at tenants/acme\n", self.cluster.quorate("security", "explain-token", "-", stdin=token)
+            "may: [READ_TOPIC] at tenants/acme\n", self.cluster.run("security", "explain-token", "-", stdin=token)
         )
         for remedy in ("`to list`", "without the first slash"):
             self.assertIn(remedy, str(report["notes"]))
             self.cluster.until(lambda: self.cluster.has_logged("Q-502", remedy))
-        as_user = ["security", self.cluster.profile("user", 0), "explain-token", "-"]
-        self.assertIn("VIEW_SECURITY", self.cluster.attempt(self.cluster.program, *as_user, stdin=token).stderr)
+        as_user = ["security", self.cluster.as_user("user"), "explain-token", "-"]
+        self.assertIn("VIEW_SECURITY", self.cluster.attempt(*as_user, stdin=token).stderr)
 
     def test_an_escaped_subject_can_publish_with_mqtt(self) -> None:
         self.trust(
@@ -207,7 +216,7 @@ class Providers(unittest.TestCase):
         self.assertIn("(kid)", self.verdict(cluster.secrets["eve"]))
 
     def test_the_credentials_of_the_node_go_only_to_their_server(self) -> None:
-        with serving(self.cluster, self.port + 11) as other:
+        with serving(self.port + 11, server_tls(self.cluster)) as other:
             other.keys_url = f"{self.mock.origin}/foreign"
             for issuer in (self.mock.origin, other.origin):
                 self.cluster.apply(f'trust issuer "i" url "{issuer}" audience "API" roles ["USER"]')
@@ -220,7 +229,7 @@ class Providers(unittest.TestCase):
         self.trust()
 
         def ask(method: str, path: str, body: str | None = None, **headers: str) -> tuple[int, str]:
-            with closing(HTTPConnection("127.0.0.1", self.cluster.port("web_listen"), timeout=30)) as web:
+            with closing(HTTPConnection("127.0.0.1", self.cluster.port("web"), timeout=30)) as web:
                 web.request(method, path, body, headers)
                 response = web.getresponse()
                 return response.status, response.getheader("Set-Cookie", "").partition(";")[0]
@@ -231,7 +240,7 @@ class Providers(unittest.TestCase):
         self.assertEqual(log_in(self.token(long="x" * 3000)), (403, ""))
         _, cookie = log_in(self.token(sub="cy"))
         self.assertEqual(ask("GET", "/v1/topics/absent", Cookie=cookie)[0], 404)
-        self.cluster.quorate("security", "revoke", "i:cy")
+        self.cluster.run("security", "revoke", "i:cy")
         self.assertEqual(ask("GET", "/v1/topics/absent", Cookie=cookie)[0], 401)
 
     def test_a_certificate_logs_in_under_its_only_uri(self) -> None:
@@ -240,20 +249,20 @@ class Providers(unittest.TestCase):
         cluster.apply(f'trust authority "mesh" certificate {pem} roles ["USER"] subject uri')
         for names, sessions in (("URI:spiffe://a/b,URI:spiffe://a/c", 0), ("URI:spiffe://a/b,DNS:b", 1)):
             certify(cluster, "workload", names)
-            tls = ssl.create_default_context(cafile=cluster.directory / "pki/ca.pem")
+            tls = ssl.create_default_context(cafile=cluster.directory / "ca.pem")
             tls.load_cert_chain(cluster.directory / "workload.pem", cluster.directory / "workload.key")
-            plain = socket.create_connection(("127.0.0.1", cluster.port("mqtt_tls_listen")), 30)
+            plain = socket.create_connection(("127.0.0.1", cluster.port("mqtt_tls")), 30)
             with tls.wrap_socket(plain, server_hostname="127.0.0.1") as link:
                 link.sendall(mqtt_packets.connect())
                 link.recv(1000)
                 self.assertEqual(len(cluster.sessions("$Principal is 'mesh:spiffe://a/b'")), sessions)
 
     def test_traces_are_sent_with_tls_and_credentials(self) -> None:
-        self.cluster.put("traced", b"1", 0)
+        self.cluster.put("traced", b"1")
         self.cluster.until(lambda: self.mock.authorizations.get("/v1/traces") == "Bearer traces")
 
     def test_only_a_listed_proxy_may_send_a_header_with_its_health_check(self) -> None:
-        address = ("127.0.0.1", self.cluster.port("http_listen"))
+        address = ("127.0.0.1", self.cluster.port("http"))
         local = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
         # A silent connection must not hold up the others.
         self.enterContext(socket.create_connection(address, 10, ("127.0.0.2", 0)))

@@ -6,7 +6,6 @@ build and an idle machine, and fails if a ratio is above 1.3.
 
 import argparse
 import asyncio
-import json
 import random
 import resource
 import statistics
@@ -16,12 +15,12 @@ from collections import Counter
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-import mqtt_packets as p
 from crowds.clients import Mqtt
-from crowds.nodes import ISSUER, Cluster, base64url, started
+from crowds.nodes import AppCluster, started
+
+from testkit import mqtt_packets as p
 
 ROOMS_PER_USER = 20
 RATIO_MAX = 1.3
@@ -34,20 +33,12 @@ BY_LIST = 'template "rooms/{$Each Rooms}"'
 MODES = {"one rule": (FOR_ALL, False), "lists": (BY_LIST, False), "lists, wildcard": (BY_LIST, True)}
 
 
-def sign(cluster: Cluster, name: str, rooms: list[int]) -> None:
-    claims = {"iss": ISSUER, "aud": "q", "sub": name, "exp": int(time.time()) + 86400, "rooms": rooms}
-    signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "EdDSA"}, claims))
-    (cluster.directory / "claims").write_text(signed)
-    signature = cluster.openssl("pkeyutl -sign -rawin -inkey issuer.key -in claims")
-    cluster.secrets[name] = f"{signed}.{base64url(signature)}"
-
-
-def cpu_ns(cluster: Cluster) -> int:
+def cpu_ns(cluster: AppCluster) -> int:
     """Reads the node's process CPU clock, whose identifier Linux derives from the process ID."""
-    return time.clock_gettime_ns(~cluster.processes[0].pid << 3 | 2)
+    return time.clock_gettime_ns(~cluster.running["n1"].pid << 3 | 2)
 
 
-async def measure(cluster: Cluster, users: dict[str, list[int]], is_wide: bool, rounds: int) -> list[float]:
+async def measure(cluster: AppCluster, users: dict[str, list[int]], is_wide: bool, rounds: int) -> list[float]:
     """Returns the microseconds per delivery of each round. A round sends one message to each room."""
     logins = asyncio.Semaphore(32)
 
@@ -84,7 +75,7 @@ def main() -> None:
     parser.add_argument("--users", type=int, default=5000)
     parser.add_argument("--rooms", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--port", type=int, default=24100, help="the first of six ports")
+    parser.add_argument("--port", type=int, default=24400, help="the first of six ports")
     options = parser.parse_args()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
@@ -94,7 +85,7 @@ def main() -> None:
     with started(options.program, options.port, 1, {"client_proxies": "127.0.0.1"}) as cluster:
         cluster.apply(RULES)
         for name, rooms in users.items():
-            sign(cluster, name, rooms)
+            cluster.secret(name, rooms=rooms)
         for mode, (place, is_wide) in MODES.items():
             cluster.apply(f'set "USER" {place} permissions [SELECT_TOPIC READ_TOPIC]')
             costs = asyncio.run(asyncio.wait_for(measure(cluster, users, is_wide, options.rounds), 600))

@@ -14,11 +14,10 @@ from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from crowds.clients import Refused, WebSocket
-from crowds.nodes import Cluster, started
+from crowds.nodes import AppCluster, started
 
 from logins.list_changes import RULES, lines_of_changes
 
@@ -27,25 +26,25 @@ ROOMS = ("kept", "left", "joined")
 
 
 class Member:
-    def __init__(self, cluster: Cluster, number: int) -> None:
+    def __init__(self, cluster: AppCluster, number: int) -> None:
         self.cluster = cluster
         self.name = f"user{number}"
         self.group = number % GROUPS
-        self.node = 1 + number % 2
+        self.node = ("n2", "n3")[number % 2]
         self.position = ""
 
     def store(self, *rooms: str) -> str:
         text = json.dumps([f"{room}{self.group}" for room in rooms])
         path = f"/v1/topics/members/{self.name}"
-        status, answer = self.cluster.request("backend", "PUT", path, text.encode(), 1, "application/json")
+        status, answer = self.cluster.request("backend", "PUT", path, text.encode(), "n2", "application/json")
         assert status < 300, answer
         return text
 
     def ticket(self) -> str:
         body = json.dumps({"user": self.name, "roles": ["USER"], "lists_from": {"Rooms": f"members/{self.name}"}})
-        return json.loads(self.cluster.request("backend", "POST", "/v1/tickets", body.encode(), 1)[1])["ticket"]
+        return json.loads(self.cluster.request("backend", "POST", "/v1/tickets", body.encode(), "n2")[1])["ticket"]
 
-    async def connect(self, node: int, **hello: Any) -> WebSocket:
+    async def connect(self, node: str, **hello: Any) -> WebSocket:
         while True:
             page = WebSocket(self.cluster, "nobody", node)
             try:
@@ -61,7 +60,7 @@ class Member:
             self.position = line.get("p", self.position)
         return [value.decode().removesuffix(str(self.group)) for value in page.values]
 
-    async def enter(self, node: int, ticket: str, rooms: list[str]) -> WebSocket:
+    async def enter(self, node: str, ticket: str, rooms: list[str]) -> WebSocket:
         page = await self.connect(node, ticket=ticket)
         await page.send({"n": 1, "command": {"select": {"selector": "?rooms//", "select": True}}})
         assert await self.values(page) == [f"stored in {room}" for room in rooms], page.values
@@ -69,7 +68,7 @@ class Member:
 
     async def join(self) -> None:
         await asyncio.to_thread(self.store, "kept", "left")
-        self.page = await self.enter(0, await asyncio.to_thread(self.ticket), ["kept", "left"])
+        self.page = await self.enter("n1", await asyncio.to_thread(self.ticket), ["kept", "left"])
         self.cut_at = self.position
 
     async def change(self) -> None:
@@ -100,21 +99,23 @@ async def each(members: list[Member], step: Callable[[Member], Awaitable[None]],
     print(f"{step.__name__}: {len(members)} users in {time.monotonic() - began:.1f} s", flush=True)
 
 
-def send(cluster: Cluster, method: str, text: str, rooms: tuple[str, ...]) -> None:
+def send(cluster: AppCluster, method: str, text: str, rooms: tuple[str, ...]) -> None:
     for room in (f"{room}{group}" for group in range(GROUPS) for room in rooms):
-        status, answer = cluster.request("backend", method, f"/v1/topics/rooms/{room}", f"{text} in {room}".encode(), 1)
+        status, answer = cluster.request(
+            "backend", method, f"/v1/topics/rooms/{room}", f"{text} in {room}".encode(), "n2"
+        )
         assert status < 300, answer
 
 
-async def check(cluster: Cluster, count: int) -> None:
+async def check(cluster: AppCluster, count: int) -> None:
     members = [Member(cluster, number) for number in range(count)]
     send(cluster, "PUT", "stored", ROOMS)
     await each(members, Member.join, 32)
-    cluster.kill(0)
-    cluster.until(lambda: cluster.request("backend", "PUT", "/v1/topics/alive", b"yes", 1)[0] < 300)
+    cluster.kill("n1")
+    cluster.until(lambda: cluster.request("backend", "PUT", "/v1/topics/alive", b"yes", "n2")[0] < 300)
     send(cluster, "POST", "before", ROOMS)
     await each(members, Member.change, 32)
-    admin = await WebSocket(cluster, "admin", 1).log_in()
+    admin = await WebSocket(cluster, "admin", "n2").log_in()
     for member in members:
         control = {"change": {"set": {"Rooms": member.rooms}}}
         await admin.command({"control_sessions": {"sessions": [member.page.welcome["session"]], "control": control}})
@@ -126,6 +127,6 @@ async def check(cluster: Cluster, count: int) -> None:
 if __name__ == "__main__":
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    with started(sys.argv[1], 24100, 3, {}) as running:
+    with started(sys.argv[1], 24440, 3, {}) as running:
         running.apply(RULES)
         asyncio.run(asyncio.wait_for(check(running, int(sys.argv[2]) if sys.argv[2:] else 5000), 900))

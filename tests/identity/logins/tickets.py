@@ -6,13 +6,13 @@ import unittest
 from contextlib import closing
 
 from crowds.clients import Http, Refused, WebSocket
-from crowds.nodes import Cluster, started
+from crowds.nodes import AppCluster, started
 
 RULES = """isolate path "rooms"
 set "USER" template "rooms/{$Each Rooms}" permissions [UPDATE_TOPIC MODIFY_TOPIC]"""
 
 
-def draw(cluster: Cluster, node: int) -> str:
+def draw(cluster: AppCluster, node: str) -> str:
     rooms = ["red", *(f"{number:036}" for number in range(256))]
     body = json.dumps({"user": "ann", "roles": ["USER"], "properties": {"Rooms": rooms}})
     status, answer = cluster.request("backend", "POST", "/v1/tickets", body.encode(), node)
@@ -20,7 +20,7 @@ def draw(cluster: Cluster, node: int) -> str:
     return json.loads(answer)["ticket"]
 
 
-async def opens(cluster: Cluster, ticket: str, node: int) -> bool:
+async def opens(cluster: AppCluster, ticket: str, node: str) -> bool:
     """Whether the ticket opens a session that can write to its room."""
     for _ in range(30):
         with closing(WebSocket(cluster, "nobody", node)) as page:
@@ -36,7 +36,7 @@ async def opens(cluster: Cluster, ticket: str, node: int) -> bool:
     raise AssertionError("the cluster does not decide")
 
 
-async def streams(cluster: Cluster, ticket: str, node: int, selector: str = "prices") -> bool:
+async def streams(cluster: AppCluster, ticket: str, node: str, selector: str = "prices") -> bool:
     with closing(Http(cluster, "nobody", node)) as page:
         status, _ = await page.request(f"GET /v1/events?select={selector}&ticket={ticket}")
         return status == 200 and b"parked" not in await page.link.through(b"\n\n")
@@ -51,9 +51,9 @@ class Tickets(unittest.TestCase):
             cluster.apply(RULES)
             asyncio.run(asyncio.wait_for(self.kill_the_issuer(cluster), 120))
 
-    async def kill_the_issuer(self, cluster: Cluster) -> None:
+    async def kill_the_issuer(self, cluster: AppCluster) -> None:
         leader, _ = cluster.leadership()
-        issuer, other = (node for node in range(3) if node != leader)
+        issuer, other = cluster.others(leader)
         for _ in range(10):
             ticket = draw(cluster, issuer)
             attempts = await asyncio.gather(*(opens(cluster, ticket, node) for node in (leader, other)))
@@ -72,7 +72,7 @@ class Tickets(unittest.TestCase):
         self.assertTrue(await opens(cluster, draw(cluster, other), leader))
 
         cluster.start(issuer)
-        cluster.until(lambda: cluster.is_ready(issuer))
+        cluster.ready(issuer)
         self.assertFalse(await opens(cluster, unused, issuer))
         self.assertTrue(await opens(cluster, spare, issuer))
 
@@ -81,10 +81,10 @@ class Tickets(unittest.TestCase):
             cluster.apply(RULES)
             asyncio.run(asyncio.wait_for(self.change_the_list(cluster), 120))
 
-    async def change_the_list(self, cluster: Cluster) -> None:
+    async def change_the_list(self, cluster: AppCluster) -> None:
         def request(lists: dict[str, str]) -> tuple[int, bytes]:
             body = json.dumps({"user": "ann", "roles": ["USER"], "lists_from": lists})
-            return cluster.request("backend", "POST", "/v1/tickets", body.encode(), 0)
+            return cluster.request("backend", "POST", "/v1/tickets", body.encode())
 
         for lists, hint in (({"Rooms": "rooms/secret"}, b"READ_TOPIC"), ({"Name": "members/ann"}, b"$Each")):
             status, answer = request(lists)
@@ -94,9 +94,9 @@ class Tickets(unittest.TestCase):
         for number, ticket in enumerate(tickets):
             rooms = ["green", "red"] if number % 2 else ["green"]
             if number:
-                cluster.quorate("topics", "set", "members/ann", json.dumps(rooms), "--add", "json")
+                cluster.run("topics", "set", "members/ann", json.dumps(rooms), "--add", "json")
             if "red" in rooms:
-                self.assertTrue(await opens(cluster, ticket, number % 3))
+                self.assertTrue(await opens(cluster, ticket, cluster.names[number % 3]))
             else:
                 with self.assertRaisesRegex(AssertionError, "401"):
-                    await opens(cluster, ticket, number % 3)
+                    await opens(cluster, ticket, cluster.names[number % 3])

@@ -24,21 +24,24 @@ from contextlib import contextmanager
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path[:0] = [str(Path(__file__).resolve().parents[2] / folder) for folder in ("released/lib", "backup")]
-from kit import Cluster, kill_all, say, wait  # noqa: E402
-from s3_store import S3Store  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "backup"))
+
+from s3_store import S3Store
+
+from testkit.cluster import Cluster
+from testkit.reporting import say
+from testkit.waiting import wait
 
 VALUE_BYTES = 10_000
 
 
 @contextmanager
 def running(cluster: Cluster) -> Iterator[None]:
-    try:
+    with cluster:
         cluster.start()
         cluster.ready()
         yield
-    finally:
-        kill_all([cluster])
 
 
 def uploaded(cluster: Cluster, url: str) -> int:
@@ -98,7 +101,7 @@ def node_peak(what: str, cluster: Cluster) -> Iterator[None]:
 def command_peak(what: str, cluster: Cluster, *arguments: str, stdin: str = os.devnull) -> None:
     """Samples the kernel's high-water mark. The figure of `wait4` would include this process's memory before `exec`."""
     peak, began = 0.0, time.monotonic()
-    environment = {**os.environ, "QUORATE_PROFILE": cluster.profile}
+    environment = {**os.environ, "QUORATE_PROFILE": str(cluster.profile)}
     with open(stdin) as source:
         process = subprocess.Popen(
             [cluster.program, *arguments], stdin=source, stdout=subprocess.DEVNULL, env=environment
@@ -112,7 +115,7 @@ def command_peak(what: str, cluster: Cluster, *arguments: str, stdin: str = os.d
 
 
 def fill(cluster: Cluster, topics: int) -> None:
-    command = [cluster.program, "topics", "--profile", cluster.profile, "load", "-"]
+    command = [cluster.program, "topics", f"--profile={cluster.profile}", "load", "-"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as loader:
         for number in range(topics):
             loader.stdin.write(f'{{"topic":"big/{number}","value":"{os.urandom(VALUE_BYTES // 2 - 1).hex()}"}}\n')
@@ -126,8 +129,8 @@ def measure_memory(options: argparse.Namespace, scratch: Path, store: S3Store | 
     settings = (
         f'\n[backup]\nurl = "{url}"\ninterval = "1s"\n[limits]\nstate_bytes = "{options.megabytes * 2 + 256}MiB"\n'
     )
-    cluster = Cluster(options.program, str(scratch / "cluster"), options.port, 1, settings)
-    cluster.create()
+    cluster = Cluster(options.program, str(scratch / "cluster"), options.port, 1)
+    cluster.create(settings)
     # The store is unusable at first, so that the first snapshot has the whole state and can be measured on its own.
     store.stop() if store else folder.touch()
     with running(cluster):
@@ -144,7 +147,7 @@ def measure_memory(options: argparse.Namespace, scratch: Path, store: S3Store | 
         fill(cluster, topics // 10)
         entry = cluster.status()["hash_index"]
         wait("the entries are uploaded", lambda: uploaded(cluster, url) >= entry)
-    shutil.rmtree(Path(cluster.directory, "n1"))
+    shutil.rmtree(Path(cluster.directory))
     for what, source in [("a file", file), ("standard input", "-"), ("the store", url)]:
         command_peak(f"restore from {what}", cluster, "restore", source, target, "--name", "n1", stdin=file)
         shutil.rmtree(target)

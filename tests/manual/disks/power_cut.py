@@ -33,12 +33,14 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.error
-import urllib.request
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from typing import Any
 
-START_PATIENCE_S = 60
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+
+from testkit.cluster import Cluster
+from testkit.ports import free_ports
+
 SETTERS = 2
 LARGE_VALUE = "x" * 40_000
 CALLS = (
@@ -48,77 +50,40 @@ CALLS = (
 FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 
 
-class Node:
+class Node(Cluster):
     """One node whose data stand in `data`; its configuration and what it says in `home`."""
 
     def __init__(self, binary: str, home: pathlib.Path, data: pathlib.Path) -> None:
-        self.binary, self.home, self.data = binary, home, data
-        (home / "password").write_text("secret")
-        (home / "node.toml").write_text(
-            f'name = "n1"\ndir = "{data}"\n[client]\nlisten = "127.0.0.1:0"\n'
-            '[peer]\nlisten = "127.0.0.1:0"\n[http]\nlisten = "127.0.0.1:0"\n'
-            '[web]\nlisten = "127.0.0.1:0"\n'
-            '[log]\nsegment_bytes = "4MiB"\nsnapshot_bytes = "4MiB"\nretain_bytes = "4MiB"\n'
-            '[security]\nadmin_password_file = "password"\n'
-        )
-        self.process: subprocess.Popen[bytes]
+        super().__init__(binary, home, free_ports(10), 1)
+        self.create('[log]\nsegment_bytes = "4MiB"\nsnapshot_bytes = "4MiB"\nretain_bytes = "4MiB"\n')
+        # Without these settings the node makes its own certificates, which a power cut can hit too.
+        settings = home / "n1/node.toml"
+        settings.write_text(re.sub(r"(?m)^tls\..*\n", "", settings.read_text()))
+        self.configure(dir=str(data))
+        self.data = data
 
-    def start(self, prefix: Iterable[str] = ()) -> None:
-        (self.data / "ports.json").unlink(missing_ok=True)
-        log = open(self.home / "node.log", "a")
-        command = [*prefix, self.binary, "run", "--config", str(self.home / "node.toml")]
-        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        end = time.monotonic() + START_PATIENCE_S
-        while not self.is_ready():
-            if self.process.poll() is not None or time.monotonic() > end:
-                code = self.process.poll()
-                self.kill()
-                raise Failed(f"it does not serve (exit {code}): {self.last_words()}")
-            time.sleep(0.02)
-        ports = json.loads((self.data / "ports.json").read_text())
-        shutil.copy(self.data / "tls" / "ca.pem", self.home / "ca.pem")
-        (self.home / "client.toml").write_text(
-            f'addresses = ["{ports["client"]}"]\nca = "ca.pem"\nprincipal = "admin"\npassword_file = "password"\n'
-        )
-
-    def is_ready(self) -> bool:
+    def serve(self, launcher: Sequence[str] = ()) -> None:
+        self.start(launcher=launcher)
         try:
-            ports = json.loads((self.data / "ports.json").read_text())
-            with urllib.request.urlopen(f"http://{ports['http']}/ready", timeout=5) as page:
-                return page.status == 200
-        except (OSError, ValueError, urllib.error.URLError):
-            return False
+            self.ready()
+        except AssertionError as error:
+            raise Failed(f"it does not serve: {error}") from error
+        shutil.copy(self.data / "tls" / "ca.pem", self.directory / "ca.pem")
 
-    def last_words(self) -> str:
-        lines = (self.home / "node.log").read_text().splitlines()
-        return "\n".join(lines[-8:])
-
-    def command(self, *arguments: str) -> list[str]:
-        return [self.binary, *arguments]
-
-    def environment(self) -> dict[str, str]:
-        return {**os.environ, "QUORATE_PROFILE": str(self.home / "client.toml")}
-
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(self.command(*arguments), env=self.environment(), capture_output=True, text=True)
+    def command(self, group: str, *arguments: str) -> list[str]:
+        return [self.program, group, f"--profile={self.profile}", *arguments]
 
     def values(self) -> dict[str, int]:
         """Topic to number, of everything that the node holds."""
-        listed = self.run("topics", "list", "?.*//", "--values", "--json")
+        listed = self.attempt("topics", "list", "?.*//", "--values", "--json")
         if listed.returncode != 0:
             raise Failed(f"the topics cannot be listed: {listed.stderr}")
         lines = [json.loads(line) for line in listed.stdout.splitlines()]
         return {line["topic"]: (line["value"] or {"n": -1})["n"] for line in lines}
 
-    def stop(self) -> None:
-        self.process.send_signal(signal.SIGTERM)
-        if self.process.wait(30) != 0:
-            raise Failed(f"it does not stop in good order: {self.last_words()}")
-
-    def kill(self) -> None:
-        if self.process.poll() is None:
-            self.process.kill()
-        self.process.wait()
+    def stop_in_order(self) -> None:
+        if self.stop() != {"n1": 0}:
+            raise Failed(f"it does not stop in good order: {self.log_end()}")
 
 
 class Failed(Exception):
@@ -134,7 +99,6 @@ class Traffic:
         self.stopping = threading.Event()
         self.watcher = subprocess.Popen(
             node.command("topics", "watch", "?.*//", "--json"),
-            env=node.environment(),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -142,7 +106,6 @@ class Traffic:
         self.watcher.stderr.readline()
         self.loader = subprocess.Popen(
             node.command("topics", "load", "-", "--window", "4", "--rate", "150", "--json"),
-            env=node.environment(),
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -179,7 +142,7 @@ class Traffic:
         topic, number = f"set/{name}", self.first
         while not self.stopping.is_set():
             self.sent[topic] = number
-            done = self.node.run("topics", "set", topic, json.dumps({"n": number}), "--add", "json")
+            done = self.node.attempt("topics", "set", topic, json.dumps({"n": number}), "--add", "json")
             if done.returncode != 0:
                 return
             self.note(topic, number)
@@ -368,10 +331,10 @@ class Trace:
 
 def states(arguments: argparse.Namespace) -> int:
     home = pathlib.Path(tempfile.mkdtemp(prefix="power-cut-"))
-    data, trace_file = home / "n1", home / "trace"
+    data, trace_file = home / "data", home / "trace"
     data.mkdir()
     node = Node(arguments.binary, home, data)
-    node.start(
+    node.serve(
         ["strace", "-f", "-qq", "-y", "-xx", "-ttt", "-s", "1000000", "-e", f"trace={CALLS}", "-o", str(trace_file)]
     )
     traffic = Traffic(node, 1)
@@ -379,7 +342,7 @@ def states(arguments: argparse.Namespace) -> int:
     traffic.end()
     # The traced process, not strace.
     os.kill(int((data / "pid").read_text()), signal.SIGKILL)
-    node.process.wait()
+    node.running.pop("n1").wait()
     trace = Trace(trace_file, data, arguments.plant)
     kinds = collections.Counter(op.kind for op in trace.ops)
     print(f"{trace.lines} calls, of changes {dict(kinds)}, {len(traffic.known)} known values")
@@ -397,9 +360,9 @@ def states(arguments: argparse.Namespace) -> int:
         late += moment > serving
         try:
             for _ in range(2):
-                node.start()
+                node.serve()
                 check(node, traffic.known_before(moment), traffic.sent)
-                node.stop()
+                node.stop_in_order()
         except Failed as failed:
             bad += 1
             node.kill()
@@ -435,7 +398,7 @@ def crashes(arguments: argparse.Namespace) -> int:
         (mount / "n1").mkdir()
         os.sync()
         for number in range(arguments.crashes):
-            node.start()
+            node.serve()
             check(node, known, sent)
             traffic = Traffic(node, first)
             time.sleep(rng.uniform(0.5, 4))
@@ -453,9 +416,9 @@ def crashes(arguments: argparse.Namespace) -> int:
             subprocess.run(["umount", mount], check=True)
             subprocess.run(["mount", device, mount], check=True)
             print(f"crash {number + 1}: {known_total} known values so far", flush=True)
-        node.start()
+        node.serve()
         check(node, known, sent)
-        node.stop()
+        node.stop_in_order()
     except Failed as failed:
         bad = 1
         print(f"violation: {failed}")

@@ -35,13 +35,17 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+
+from testkit.cluster import Cluster
+from testkit.waiting import within
+
 UNITS = {"MiB": 1 << 20, "GiB": 1 << 30}
 VALUE_BYTES = 60_000
 # The part of the disk that the newest values take.
 STATE_PART = 16
 START_PATIENCE_S = 90.0
 RECOVERY_MAX_S = 5.0
-PASSWORD = "secret"
 
 
 class Wrong(Exception):
@@ -68,79 +72,30 @@ CASES = {
 def until(seconds: float, check: Callable[[], bool]) -> float | None:
     """How long it takes until `check` is true; none if that takes longer than `seconds`."""
     began = time.monotonic()
-    while not check():
-        if time.monotonic() - began > seconds:
-            return None
-        time.sleep(0.05)
-    return time.monotonic() - began
+    return time.monotonic() - began if within(seconds, check) else None
 
 
-class Node:
-    """One node: `place` has its data, `home` its configuration and its log."""
+def readiness(cluster: Cluster, node: str = "n1") -> str:
+    """What /ready says: `yes`, or why not."""
+    try:
+        return cluster.monitoring("/ready", node, timeout=5).strip()
+    except (OSError, http.client.HTTPException) as error:
+        return f"no answer: {error}"
 
-    def __init__(self, binary: str, home: pathlib.Path, place: pathlib.Path, number: int, port: int) -> None:
-        self.binary, self.home, self.place, self.name = binary, home, place, f"n{number}"
-        self.ports = {kind: port + 10 * number + at for at, kind in enumerate(("client", "peer", "http", "web"))}
-        self.process: subprocess.Popen[bytes] | None = None
 
-    def configure(self, seeds: list[int], has_local: bool) -> None:
-        addresses = ", ".join(f'"127.0.0.1:{port}"' for port in seeds)
-        lines = [
-            f'name = "{self.name}"',
-            f'dir = "{self.place / self.name}"',
-            *(f'{kind}.listen = "127.0.0.1:{port}"' for kind, port in self.ports.items()),
-            'security.admin_password_file = "password"',
-            'tls.ca = "ca.pem"',
-            f'tls.certificate = "{self.name}.pem"',
-            f'tls.key = "{self.name}.key"',
-        ]
-        if len(seeds) > 1:
-            lines += [f"cluster.seeds = [{addresses}]", f"cluster.expect = {len(seeds)}"]
-        if has_local:
-            lines.append('replication.topics = { exclude = ["local"] }')
-        (self.home / f"{self.name}.toml").write_text("\n".join(lines) + "\n")
-
-    def start(self) -> None:
-        with open(self.home / f"{self.name}.log", "ab") as log:
-            command = [self.binary, "run", "--config", f"{self.name}.toml"]
-            self.process = subprocess.Popen(command, cwd=self.home, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def stop(self) -> None:
-        if self.process and self.process.poll() is None:
-            self.process.terminate()
-            try:
-                self.process.wait(30)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait()
-
-    def ready(self) -> str:
-        """What /ready says: `yes`, or why not."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.ports["http"], timeout=5)
-        with contextlib.closing(connection):
-            try:
-                connection.request("GET", "/ready")
-                return connection.getresponse().read().decode().strip()
-            except (OSError, http.client.HTTPException) as error:
-                return f"no answer: {error}"
-
-    def put(self, topic: str, value: str) -> bool:
-        """Sets a topic through this node, and says whether that is done."""
-        command = [self.binary, "topics", "--profile", "client.toml", "set", topic, value]
-        try:
-            return subprocess.run(command, cwd=self.home, capture_output=True, timeout=5).returncode == 0
-        except subprocess.TimeoutExpired:
-            return False
-
-    def said(self) -> str:
-        return "\n".join((self.home / f"{self.name}.log").read_text(errors="replace").splitlines()[-12:])
+def put(cluster: Cluster, topic: str, value: str) -> bool:
+    """Sets a topic through the first node, and says whether that is done."""
+    try:
+        return cluster.attempt("topics", "set", topic, value, timeout=5).returncode == 0
+    except subprocess.TimeoutExpired:
+        return False
 
 
 class Watch:
     """Asks nodes whether they are ready, again and again, and keeps what else they say."""
 
-    def __init__(self, nodes: list[Node]) -> None:
-        self.nodes, self.ended = nodes, threading.Event()
+    def __init__(self, cluster: Cluster, nodes: list[str]) -> None:
+        self.cluster, self.nodes, self.ended = cluster, nodes, threading.Event()
         self.reasons: dict[str, int] = {}
         self.thread = threading.Thread(target=self.run)
         self.thread.start()
@@ -148,9 +103,9 @@ class Watch:
     def run(self) -> None:
         while not self.ended.wait(0.05):
             for node in self.nodes:
-                said = node.ready()
+                said = readiness(self.cluster, node)
                 if "read-only" in said or "disk" in said:
-                    reason = f"{node.name}: {said}"
+                    reason = f"{node}: {said}"
                     self.reasons[reason] = self.reasons.get(reason, 0) + 1
 
     def end(self) -> dict[str, int]:
@@ -170,13 +125,13 @@ def lines(topics: int, has_local: bool) -> Iterator[bytes]:
         number += 1
 
 
-def load(node: Node, size: int, times: int, has_local: bool) -> float:
+def load(cluster: Cluster, size: int, times: int, has_local: bool) -> float:
     """Writes through one node; how long that took."""
     topics = max(2, size // STATE_PART // VALUE_BYTES)
-    command = [node.binary, "topics", "--profile", "client.toml", "load", "--json", "-"]
+    command = [cluster.program, "topics", "--profile", "client.toml", "load", "--json", "-"]
     began, left = time.monotonic(), size * times
     pipe = subprocess.PIPE
-    with subprocess.Popen(command, cwd=node.home, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT) as loader:
+    with subprocess.Popen(command, cwd=cluster.directory, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT) as loader:
         assert loader.stdin and loader.stdout
         with contextlib.suppress(BrokenPipeError):
             for line in lines(topics, has_local):
@@ -211,49 +166,38 @@ def run(case: Case, size: int, options: argparse.Namespace) -> str:
     """Runs a case; gives its figures."""
     home = pathlib.Path(tempfile.mkdtemp(prefix="small-disks-"))
     mounted: list[pathlib.Path] = []
-    nodes: list[Node] = []
+    cluster = Cluster(options.binary, home, options.base_port, case.nodes)
     try:
-        (home / "password").write_text(PASSWORD + "\n")
-        subprocess.run([options.binary, "cert", "ca", "--dir", home], check=True, capture_output=True)
-        for number in range(1, case.nodes + 1):
-            place = home / f"disk-{number}"
-            if number <= case.small:
-                disk(place, size)
-                mounted.append(place)
-            else:
-                place.mkdir()
-            nodes.append(Node(options.binary, home, place, number, options.base_port))
-        for node in nodes:
-            command = [options.binary, "cert", "node", node.name, "--dir", home]
-            subprocess.run(command, check=True, capture_output=True)
-            node.configure([node.ports["peer"] for node in nodes], case.has_local)
-            node.start()
-        first = nodes[0]
-        (home / "client.toml").write_text(
-            f'addresses = ["127.0.0.1:{first.ports["client"]}"]\nca = "ca.pem"\n'
-            'principal = "admin"\npassword_file = "password"\n'
-        )
-        if until(START_PATIENCE_S, lambda: all(node.ready() == "yes" for node in nodes)) is None:
-            raise Wrong(f"the nodes are not ready: {first.ready()}\n{first.said()}")
-        watch = Watch(nodes[: case.small])
+        cluster.create('replication.topics = { exclude = ["local"] }\n' if case.has_local else "")
+        cluster.write_profile("client.toml", names=["n1"])
+        for node in cluster.names[: case.small]:
+            disk(place := home / f"disk-{node}", size)
+            mounted.append(place)
+            cluster.configure(node, dir=str(place / node))
+        cluster.start()
+        if until(START_PATIENCE_S, lambda: all(map(cluster.is_ready, cluster.names))) is None:
+            raise Wrong(f"the nodes are not ready: {readiness(cluster)}\n{cluster.log_end('n1')}")
+        watch = Watch(cluster, cluster.names[: case.small])
         try:
-            seconds = load(first, size, options.times, case.has_local)
+            seconds = load(cluster, size, options.times, case.has_local)
         finally:
             reasons = watch.end()
         if reasons:
-            raise Wrong(f"not ready during the load: {reasons}\n{first.said()}")
-        free = shutil.disk_usage(first.place).free
-        filler = fill(first.place)
+            raise Wrong(f"not ready during the load: {reasons}\n{cluster.log_end('n1')}")
+        free = shutil.disk_usage(mounted[0]).free
+        filler = fill(mounted[0])
         topics = ["shared/0", "local/1"] if case.has_local else ["shared/0"]
-        works = all(first.put(topic, "1") for topic in topics)
-        first.stop()
-        first.start()
+        works = all(put(cluster, topic, "1") for topic in topics)
+        cluster.stop("n1")
+        cluster.start("n1")
         # Whether it finds the space to start depends on what else it can remove.
-        starts = until(10, lambda: first.ready() == "yes") is not None
+        starts = until(10, lambda: readiness(cluster) == "yes") is not None
         filler.unlink()
-        recovered = until(RECOVERY_MAX_S, lambda: all(first.put(topic, "2") for topic in topics))
+        recovered = until(RECOVERY_MAX_S, lambda: all(put(cluster, topic, "2") for topic in topics))
         if recovered is None:
-            raise Wrong(f"no write {RECOVERY_MAX_S} s after there was space: {first.ready()}\n{first.said()}")
+            raise Wrong(
+                f"no write {RECOVERY_MAX_S} s after there was space: {readiness(cluster)}\n{cluster.log_end('n1')}"
+            )
         rate = size * options.times / seconds / 1e6
         return (
             f"{rate:.0f} MB/s, {free >> 20} MiB free afterwards; filled: "
@@ -261,8 +205,7 @@ def run(case: Case, size: int, options: argparse.Namespace) -> str:
             f"space again: writes after {recovered:.1f} s"
         )
     finally:
-        for node in nodes:
-            node.stop()
+        cluster.kill()
         for place in mounted:
             subprocess.run(["umount", place], check=False)
         if options.keep:
@@ -284,7 +227,7 @@ def main() -> int:
     parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES))
     parser.add_argument("--times", type=int, default=10, help="how often the size of the disk is written")
     parser.add_argument("--binary", default="target/release/quorate")
-    parser.add_argument("--base-port", type=int, default=17400, help="the first of 40 free ports")
+    parser.add_argument("--base-port", type=int, default=17400, help="the first of 30 free ports")
     parser.add_argument("--keep", action="store_true", help="keep the logs of the nodes")
     options = parser.parse_args()
     options.binary = os.path.abspath(options.binary)

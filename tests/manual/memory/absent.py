@@ -12,13 +12,17 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import struct
+import pathlib
 import sys
 import time
 from collections.abc import Callable
 
-from fronts import DONE, Mqtt5, Tcp, sized
-from nodes import MIB, MQTT, NODES, PASSWORD, PATIENCE_S, Nodes, arguments, judge, say, within
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+
+from fronts import DONE, LOST, Mqtt5, Mqtt311, Refused
+from nodes import MIB, NODES, PATIENCE_S, Nodes, arguments, judge, say, within
+
+from testkit import mqtt_packets as p
 
 PAYLOAD_BYTES = 100
 FILLER_BYTES = 250_000
@@ -29,28 +33,16 @@ IN_FLIGHT = 100
 UNAVAILABLE = 3
 
 
-class Device(Mqtt5):
+def device_of(nodes: Nodes, node: str, number: int) -> Mqtt311:
     """A client of MQTT 3.1.1 with a persistent session."""
-
-    version, no_properties = 4, b""
-
-    def __init__(self, nodes: Nodes, node: int, number: int) -> None:
-        head = sized("MQTT") + struct.pack(">BBH", self.version, 0xC0, 0)
-        until = time.monotonic() + PATIENCE_S
-        while True:
-            Tcp.__init__(self, nodes, node, MQTT)
-            self.send(0x10, head + sized(f"device-{number}") + sized("admin") + sized(PASSWORD))
-            self.is_present, code = self.receive(2)
-            if code == 0:
-                return
-            self.close()
-            if code != UNAVAILABLE or time.monotonic() >= until:
-                raise ConnectionError(f"CONNECT is refused with {code:#x}")
-            time.sleep(1)
-
-    def leave(self) -> None:
-        self.send(0xE0, b"")
-        self.input.read()
+    until = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return Mqtt311(nodes, node, f"device-{number}", clean=False)
+        except Refused as refusal:
+            if refusal.reason != UNAVAILABLE or time.monotonic() >= until:
+                raise
+        time.sleep(1)
 
 
 def name_of(number: int) -> str:
@@ -64,10 +56,10 @@ def payload_of(number: int, turn: int) -> bytes:
 def publish(sender: Mqtt5, messages: list[tuple[str, bytes]]) -> None:
     """With QoS 1, and not retained."""
     for packet_id, (name, payload) in enumerate(messages, 1):
-        sender.send(0x32, sized(name) + struct.pack(">H", packet_id) + b"\0" + payload)
+        sender.client.send(p.publish(name, payload, 1, packet_id))
     for _ in messages:
-        if (reason := sender.receive(4)[2:3]) >= b"\x80":
-            raise ConnectionError(f"a message is refused with 0x{reason.hex()}")
+        if (reason := sender.client.expect(p.PUBACK).reason) >= 0x80:
+            raise ConnectionError(f"a message is refused with {reason:#x}")
 
 
 class Trial:
@@ -75,7 +67,7 @@ class Trial:
         self.nodes, self.sessions, self.messages, self.log_mib = nodes, sessions, messages, log_mib
 
     def report(self, step: str) -> None:
-        metrics = self.nodes.metrics(1)
+        metrics = self.nodes.metrics("n1")
         state, queued = (metrics.get(name, 0) / MIB for name in ("state_bytes", "mqtt_queued_bytes"))
         say(f"{step}: resident {self.nodes.memories()}, state {state:.1f} MiB, of which queued {queued:.1f} MiB")
 
@@ -86,25 +78,24 @@ class Trial:
                     self.nodes.fault(outcome)
 
     def subscribe(self, number: int) -> str:
-        with contextlib.closing(Device(self.nodes, NODES[number % len(NODES)], number)) as device:
-            device.send(0x82, b"\0\1" + sized(name_of(number)) + b"\1")
-            granted = device.receive(9)[-1]
-            device.leave()
+        with contextlib.closing(device_of(self.nodes, NODES[number % len(NODES)], number)) as device:
+            granted = device.request_subscription(name_of(number), 1)
+            device.client.leave()
         return DONE if granted == 1 else f"a subscription is answered with {granted:#x}"
 
     def collect(self, number: int) -> str:
-        with contextlib.closing(Device(self.nodes, NODES[(number + 1) % len(NODES)], number)) as device:
-            if not device.is_present:
+        with contextlib.closing(device_of(self.nodes, NODES[(number + 1) % len(NODES)], number)) as device:
+            if not device.client.connack.present:
                 return "a session is not present"
             for turn in range(self.messages):
                 try:
-                    rest = device.receive(3)[len(sized(name_of(number))) :]
-                except OSError as why:
+                    found = device.client.message()
+                except LOST as why:
                     return f"a message does not come: {why!r}"
-                if rest[2:] != payload_of(number, turn):
+                if found.payload != payload_of(number, turn):
                     return "a message is missing, repeated or out of order"
-                device.send(0x40, rest[:2])
-            device.leave()
+                device.client.acknowledge(found)
+            device.client.leave()
         return DONE
 
     def run(self) -> None:
@@ -112,7 +103,7 @@ class Trial:
         self.report("empty")
         self.for_each_device(self.subscribe)
         self.report(f"{self.sessions} absent sessions")
-        with contextlib.closing(Mqtt5(nodes, 1)) as sender:
+        with contextlib.closing(Mqtt5(nodes, "n1")) as sender:
             for turn in range(self.messages):
                 for first in range(0, self.sessions, IN_FLIGHT):
                     numbers = range(first, min(first + IN_FLIGHT, self.sessions))
@@ -124,16 +115,16 @@ class Trial:
         time.sleep(10)
         self.report(f"{10 * self.log_mib} MiB of other traffic")
         for node in NODES:
-            if "Q-109" not in (nodes.folder / f"n{node}.log").read_text(errors="replace"):
-                nodes.fault(f"n{node} has not purged its log")
+            if "Q-109" not in nodes.log(node):
+                nodes.fault(f"{node} has not purged its log")
             nodes.kill(node)
             nodes.start(node)
             if not within(PATIENCE_S, lambda: all(nodes.is_ready(node) for node in NODES), 0.5):
-                return nodes.fault(f"n{node} is not ready after its restart: {nodes.last_lines(node)}")
+                return nodes.fault(f"{node} is not ready after its restart: {nodes.last_lines(node)}")
         time.sleep(5)
         self.report("every node restarted")
         self.for_each_device(self.collect)
-        if not within(PATIENCE_S, lambda: nodes.metrics(1).get("mqtt_queued_bytes") == 0, 0.5):
+        if not within(PATIENCE_S, lambda: nodes.metrics("n1").get("mqtt_queued_bytes") == 0, 0.5):
             nodes.fault("acknowledged messages stay in the queue")
         self.report("every device has returned")
 

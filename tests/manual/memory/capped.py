@@ -12,9 +12,12 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import pathlib
 import sys
 import threading
 import time
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
 
 from fronts import CLOSED, DONE, FRONTS, LOST, Counter, Front, text_of
 from nodes import MIB, NODES, PATIENCE_S, Nodes, arguments, judge, say, within
@@ -66,7 +69,7 @@ class Trial:
         if outcome not in (DONE, *allowed):
             self.nodes.fault(f"{who}: {outcome}")
 
-    def write(self, name: str, node: int, began: float) -> None:
+    def write(self, name: str, node: str, began: float) -> None:
         share, sizes, refusal = WRITERS[name]
         client: Front | None = None
         while True:
@@ -170,7 +173,7 @@ class Trial:
             f"{sum(self.offered.values()) / MIB:.0f} MiB offered"
         )
 
-    def leadership(self) -> tuple[int | None, list[float | None]]:
+    def leadership(self) -> tuple[str | None, list[float | None]]:
         return self.nodes.leader(), [self.nodes.metrics(node).get("term_number") for node in NODES]
 
     def run(self) -> None:
@@ -178,7 +181,7 @@ class Trial:
         for _ in range(3):
             self.record("counter", self.counter.count())
         before = self.leadership()
-        say(f"state limit {nodes.metrics(1)['state_limit_bytes'] / MIB:.0f} MiB, resident {nodes.memories()}")
+        say(f"state limit {nodes.metrics('n1')['state_limit_bytes'] / MIB:.0f} MiB, resident {nodes.memories()}")
         began = time.monotonic()
         nodes.spawn(self.count)
         for name in WRITERS:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import http.client
 import json
@@ -15,19 +14,23 @@ import urllib.parse
 from collections.abc import Iterator
 from typing import Any
 
-from nodes import MQTT, PASSWORD, PATIENCE_S, WEB, Nodes
+from nodes import PASSWORD, PATIENCE_S, Nodes
+from timed_nodes import LOGIN
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
+from testkit.ports import HOST
 
 DONE = "done"
 CLOSED = "closed"
-LOGIN = {"Authorization": "Basic " + base64.b64encode(f"admin:{PASSWORD}".encode()).decode()}
 # What a broken connection or a refused login raises.
-LOST = (OSError, http.client.HTTPException)
+LOST = (OSError, EOFError, http.client.HTTPException)
 
 
 class Front:
     """A connection to a node."""
 
-    def __init__(self, nodes: Nodes, node: int) -> None:
+    def __init__(self, nodes: Nodes, node: str) -> None:
         self.nodes, self.node = nodes, node
 
     def set(self, path: str, value: bytes) -> str:
@@ -72,9 +75,9 @@ class Quic(Front):
 
 
 class Http(Front):
-    def __init__(self, nodes: Nodes, node: int) -> None:
+    def __init__(self, nodes: Nodes, node: str) -> None:
         super().__init__(nodes, node)
-        self.connection = http.client.HTTPConnection("127.0.0.1", nodes.port_of(node, WEB), timeout=PATIENCE_S)
+        self.connection = http.client.HTTPConnection("127.0.0.1", nodes.port("web", node), timeout=PATIENCE_S)
         self.stream: http.client.HTTPResponse | None = None
 
     def request(self, method: str, target: str, body: bytes | None = None) -> tuple[int, str]:
@@ -113,9 +116,11 @@ class Http(Front):
 
 
 class Tcp(Front):
-    def __init__(self, nodes: Nodes, node: int, use: int) -> None:
+    """A connection to the web port."""
+
+    def __init__(self, nodes: Nodes, node: str) -> None:
         super().__init__(nodes, node)
-        self.socket = socket.create_connection(("127.0.0.1", nodes.port_of(node, use)), PATIENCE_S)
+        self.socket = socket.create_connection(("127.0.0.1", nodes.port("web", node)), PATIENCE_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.input = self.socket.makefile("rb")
 
@@ -130,62 +135,50 @@ class Tcp(Front):
         self.socket.close()
 
 
-def leb128(number: int) -> bytes:
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + leb128(number >> 7)
+class Refused(ConnectionError):
+    def __init__(self, connack: p.Packet) -> None:
+        super().__init__(f"CONNECT is refused with {connack.reason:#x}: {connack.properties}")
+        self.reason = connack.reason
 
 
-def sized(text: str) -> bytes:
-    return struct.pack(">H", len(text)) + text.encode()
+class Mqtt5(Front):
+    version = 5
 
-
-class Mqtt5(Tcp):
-    version, no_properties = 5, b"\0"
-
-    def __init__(self, nodes: Nodes, node: int) -> None:
-        super().__init__(nodes, node, MQTT)
-        head = sized("MQTT") + struct.pack(">BBH", self.version, 0xC2, 0) + self.no_properties
-        self.send(0x10, head + sized("") + sized("admin") + sized(PASSWORD))
-        if code := self.receive(2)[1]:
-            raise ConnectionError(f"CONNECT is refused with {code:#x}")
-
-    def send(self, first: int, body: bytes) -> None:
-        self.socket.sendall(bytes([first]) + leb128(len(body)) + body)
-
-    def receive(self, kind: int) -> bytes:
-        """The body of the next packet of this kind."""
-        while True:
-            first, length = self.take(1)[0], 0
-            for shift in range(0, 28, 7):
-                byte = self.take(1)[0]
-                length |= (byte & 127) << shift
-                if byte < 128:
-                    break
-            body = self.take(length)
-            if first >> 4 == kind:
-                return body
-            if first >> 4 == 14:
-                raise ConnectionError(f"DISCONNECT with {body[:1].hex()}")
+    def __init__(self, nodes: Nodes, node: str, client_id: str = "", **options: Any) -> None:
+        super().__init__(nodes, node)
+        self.client = Client(nodes.port("mqtt", node), HOST, PATIENCE_S)
+        options = {"user": "admin", "password": PASSWORD, "version": self.version} | options
+        if (connack := self.client.connect(client_id, **options)).reason:
+            self.client.close()
+            raise Refused(connack)
 
     def set(self, path: str, value: bytes) -> str:
-        self.send(0x33, sized(path) + b"\0\1" + self.no_properties + value)
-        reason = self.receive(4)[2:3]
-        return f"0x{reason.hex()}" if reason >= b"\x80" else DONE
+        self.client.send(p.publish(path, value, qos=1, retain=True, version=self.version))
+        reason = self.client.expect(p.PUBACK).reason
+        return f"{reason:#x}" if reason >= 0x80 else DONE
+
+    def request_subscription(self, name: str, qos: int = 0) -> int:
+        """Returns the reason code of the answer."""
+        self.client.send(p.subscribe((name, qos), packet_id=2, version=self.version))
+        return self.client.expect(p.SUBACK).reason
 
     def subscribe(self, branch: str) -> None:
-        self.send(0x82, b"\0\2" + self.no_properties + sized(f"{branch}/#") + b"\0")
-        if (code := self.receive(9)[-1]) >= 0x80:
+        if (code := self.request_subscription(f"{branch}/#")) >= 0x80:
             raise ConnectionError(f"SUBSCRIBE is refused with {code:#x}")
+
+    def close(self) -> None:
+        self.client.close()
 
 
 class Mqtt311(Mqtt5):
     """This version has no reason codes: the node refuses a message by closing the connection."""
 
-    version, no_properties = 4, b""
+    version = 4
 
     def set(self, path: str, value: bytes) -> str:
         try:
             return super().set(path, value)
-        except (ConnectionResetError, BrokenPipeError):
+        except (EOFError, ConnectionResetError, BrokenPipeError):
             return CLOSED
 
 
@@ -215,11 +208,11 @@ class WebSocket(Tcp):
     WELCOME, REFUSED, ACKNOWLEDGED, REPLY, THROTTLED, CLOSE = 33, 34, 35, 36, 38, 42
     WINDOW, PIECE_BYTES, MESSAGE_COST = 262_144, 16_000, 64
 
-    def __init__(self, nodes: Nodes, node: int) -> None:
-        super().__init__(nodes, node, WEB)
+    def __init__(self, nodes: Nodes, node: str) -> None:
+        super().__init__(nodes, node)
         self.control, self.credit, self.taken, self.number, self.pinged = b"", self.WINDOW, 0, 0, 0.0
         self.socket.sendall(
-            f"GET /v1/ws HTTP/1.1\r\nHost: {nodes.address(node, WEB)}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+            f"GET /v1/ws HTTP/1.1\r\nHost: {nodes.address('web', node)}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
             "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n"
             "Sec-WebSocket-Protocol: quorate.1\r\n\r\n".encode()
         )
@@ -246,7 +239,7 @@ class WebSocket(Tcp):
             self.control += data[2:]
             self.taken += len(data) - 2 + self.MESSAGE_COST
             if self.taken > self.WINDOW // 4:
-                self.send_message(2, bytes([0, self.CREDIT]) + leb128(self.taken))
+                self.send_message(2, bytes([0, self.CREDIT]) + p.varint(self.taken))
                 self.taken = 0
         elif opcode & 15 == 2 and data[:2] == bytes([0, self.CREDIT]):
             self.credit += sum((byte & 127) << 7 * at for at, byte in enumerate(data[2:]))
@@ -326,13 +319,13 @@ class Counter:
     def count(self) -> str:
         """Sets the next value. Returns DONE or the refusal."""
         self.number += 1
-        status, text = self.nodes.request(1, WEB, "PUT", f"/v1/topics/{self.PATH}", str(self.number), PATIENCE_S)
+        status, text = self.nodes.request("n1", "web", "PUT", f"/v1/topics/{self.PATH}", str(self.number), PATIENCE_S)
         if status not in (200, 201):
             return f"{status} {text[:200]}"
         self.values.append((time.monotonic(), json.loads(text)["index"], self.number))
         return DONE
 
-    def read_past(self, node: int, age_s: float, over_quic: bool) -> str:
+    def read_past(self, node: str, age_s: float, over_quic: bool) -> str:
         """Reads the values since that time. Returns DONE, "reset", or what is wrong."""
         # The first command has two events, as it adds the topic.
         values = [value for value in self.values[1:] if value[0] >= time.monotonic() - age_s]
@@ -352,13 +345,13 @@ class Counter:
         is_complete = seen == sorted(set(seen)) and set(expected) <= set(seen)
         return DONE if is_complete else f"{len(seen)} values from {seen[:1]}, not {len(expected)} from {expected[0]}"
 
-    def quic_events(self, node: int, index: str, count: int) -> Iterator[tuple[str, Any]]:
+    def quic_events(self, node: str, index: str, count: int) -> Iterator[tuple[str, Any]]:
         words = ("topics", "watch", self.PATH, "--json", "--from", index, "--count", str(count + 1))
         for line in self.nodes.call(node, *words)[1].splitlines():
             event = json.loads(line)
             yield event["kind"], event.get("value")
 
-    def http_events(self, node: int, index: str) -> Iterator[tuple[str, Any]]:
+    def http_events(self, node: str, index: str) -> Iterator[tuple[str, Any]]:
         end = time.monotonic() + PATIENCE_S
         with contextlib.closing(Http(self.nodes, node)) as client:
             client.open_stream({"select": self.PATH, "after": index})

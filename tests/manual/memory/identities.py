@@ -14,13 +14,10 @@ It needs the package `cryptography`. Exit codes: 0 passed, 1 failed, 2 cannot ru
 from __future__ import annotations
 
 import argparse
-import base64
 import concurrent.futures
 import contextlib
 import http.client
-import importlib
 import json
-import os
 import pathlib
 import resource
 import statistics
@@ -31,10 +28,19 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from fronts import DONE, Mqtt5, Tcp, sized
-from nodes import MIB, MQTT, NODES, PATIENCE_S, WEB, Nodes, Unable, arguments, judge, say, within
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
 
-URL, AUDIENCE = "https://app.example", "quorate"
+from fronts import DONE, Mqtt5, Refused, Tcp
+from nodes import MIB, NODES, PATIENCE_S, Nodes, Unable, arguments, judge, say, within
+
+from testkit import mqtt_packets as p
+from testkit.issuer import Issuer
+
+RULES = """
+map issuer "app" claim "/kind" value "user" to roles ["USER"]
+set "READER" path "prices" permissions [SELECT_TOPIC READ_TOPIC]
+set "USER" template "users/{$Subject}" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]
+"""
 CLIENTS_AT_ONCE = 8
 # Logins that arrive together share log entries, which shortens the run.
 LOGINS_AT_ONCE = 128
@@ -47,74 +53,30 @@ SERVER_UNAVAILABLE = 0x88
 Access = tuple[bool, bool]
 
 
-def encoded(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
-class Issuer:
-    """An application that signs its own tokens."""
-
-    def __init__(self) -> None:
-        try:
-            ed25519 = importlib.import_module("cryptography.hazmat.primitives.asymmetric.ed25519")
-        except ImportError as error:
-            raise Unable("install the package cryptography") from error
-        self.key = ed25519.Ed25519PrivateKey.generate()
-
-    def rules(self) -> str:
-        key = {"kty": "OKP", "crv": "Ed25519", "kid": "1", "x": encoded(self.key.public_key().public_bytes_raw())}
-        keys = json.dumps(json.dumps({"keys": [key]}))
-        return f"""
-            trust issuer "app" url "{URL}" audience "{AUDIENCE}" roles ["READER"] keys {keys}
-            map issuer "app" claim "/kind" value "user" to roles ["USER"]
-            set "READER" path "prices" permissions [SELECT_TOPIC READ_TOPIC]
-            set "USER" template "users/{{$Subject}}" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]
-        """
-
-    def token(self, subject: str, kind: str = "user") -> str:
-        now = int(time.time())
-        claims = {"iss": URL, "aud": AUDIENCE, "sub": subject, "iat": now, "exp": now + 3600, "kind": kind}
-        signed = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "EdDSA", "kid": "1"}, claims))
-        return f"{signed}.{encoded(self.key.sign(signed.encode()))}"
-
-
-class Unavailable(ConnectionError):
-    """The node asks the client to try again, as it does during an election."""
-
-
 class Device(Mqtt5):
-    def __init__(self, nodes: Nodes, node: int, token: str) -> None:
-        Tcp.__init__(self, nodes, node, MQTT)
-        head = sized("MQTT") + struct.pack(">BBH", self.version, 0xC2, 0) + self.no_properties
-        self.send(0x10, head + sized("") + sized("token") + sized(token))
-        answer = self.receive(2)
-        if code := answer[1]:
-            Tcp.close(self)
-            error = Unavailable if code == SERVER_UNAVAILABLE else ConnectionError
-            raise error(f"CONNECT is refused with {code:#x}: {answer[3:]!r}")
+    def __init__(self, nodes: Nodes, node: str, token: str) -> None:
+        super().__init__(nodes, node, user="token", password=token)
 
     def close(self) -> None:
         """The node closes first, so that a million connections do not use up the client's ports."""
-        self.send(0xE0, b"")
-        self.input.read()
+        self.client.leave()
         super().close()
 
     def attempt(self, branch: str, value: str) -> Access:
         has_written = self.set(f"{branch}/note", value.encode()) == DONE
-        self.send(0x82, b"\0\2" + self.no_properties + sized(f"{branch}/#") + b"\0")
-        if self.receive(9)[-1] >= 0x80:
+        if self.request_subscription(f"{branch}/#") >= 0x80:
             return has_written, False
-        return has_written, not has_written or self.receive(3).endswith(value.encode())
+        return has_written, not has_written or self.client.message().payload == value.encode()
 
 
 class Page(Tcp):
     """The JSON protocol over WebSocket."""
 
-    def __init__(self, nodes: Nodes, node: int, token: str) -> None:
-        super().__init__(nodes, node, WEB)
+    def __init__(self, nodes: Nodes, node: str, token: str) -> None:
+        super().__init__(nodes, node)
         self.number = 0
         self.socket.sendall(
-            f"GET /v1/ws HTTP/1.1\r\nHost: {nodes.address(node, WEB)}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+            f"GET /v1/ws HTTP/1.1\r\nHost: {nodes.address('web', node)}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
             "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n"
             "Sec-WebSocket-Protocol: quorate.json.1\r\n\r\n".encode()
         )
@@ -151,8 +113,8 @@ class Page(Tcp):
 class Backend:
     """HTTP requests."""
 
-    def __init__(self, nodes: Nodes, node: int, token: str) -> None:
-        self.connection = http.client.HTTPConnection("127.0.0.1", nodes.port_of(node, WEB), timeout=PATIENCE_S)
+    def __init__(self, nodes: Nodes, node: str, token: str) -> None:
+        self.connection = http.client.HTTPConnection("127.0.0.1", nodes.port("web", node), timeout=PATIENCE_S)
         self.headers = {"Authorization": f"Bearer {token}"}
 
     def request(self, method: str, target: str, body: str | None = None) -> tuple[int, str]:
@@ -172,17 +134,14 @@ class Backend:
 class CommandLine:
     """QUIC, with a process for each request."""
 
-    def __init__(self, nodes: Nodes, node: int, token: str) -> None:
-        self.binary, self.profile = nodes.binary, nodes.folder / f"{token[-20:]}.toml"
-        self.token_file = self.profile.with_suffix(".token")
-        self.token_file.touch(0o600)
-        self.token_file.write_text(token)
-        settings = (nodes.folder / f"client{node}.toml").read_text().split("principal")[0]
-        self.profile.write_text(f'{settings}token_file = "{self.token_file.name}"\n')
+    def __init__(self, nodes: Nodes, node: str, token: str) -> None:
+        self.nodes, name = nodes, token[-20:]
+        self.token_file = nodes.directory / f"{name}.token"
+        nodes.write_secret(self.token_file.name, token)
+        self.profile = nodes.write_profile(f"{name}.toml", f'token_file = "{self.token_file.name}"', [node])
 
     def topics(self, *words: str, text: str = "") -> subprocess.CompletedProcess[str]:
-        command = [str(self.binary), "topics", "--profile", str(self.profile), *words]
-        return subprocess.run(command, input=text, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+        return self.nodes.attempt("topics", *words, stdin=text, profile=self.profile, timeout=PATIENCE_S)
 
     def attempt(self, branch: str, value: str) -> Access:
         line = json.dumps({"topic": f"{branch}/note", "value": value})
@@ -200,12 +159,20 @@ FRONTS: list[type[CommandLine | Page | Backend | Device]] = [CommandLine, Page, 
 
 class Trial:
     def __init__(self, nodes: Nodes, options: argparse.Namespace) -> None:
-        self.nodes, self.options, self.issuer = nodes, options, Issuer()
+        self.nodes, self.options = nodes, options
+        self.issuer = Issuer("https://app.example", nodes.directory / "issuer.key", kid="1")
+        try:
+            self.issuer.sign_in_process()
+        except ImportError as error:
+            raise Unable("install the package cryptography") from error
+
+    def token(self, subject: str, kind: str = "user") -> str:
+        return self.issuer.token(subject, exp=int(time.time()) + 3600, kind=kind)
 
     def run(self) -> None:
-        rules = self.nodes.folder / "rules.txt"
-        rules.write_text(self.issuer.rules())
-        code, _, errors = self.nodes.call(1, "security", "apply", str(rules))
+        rules = self.nodes.directory / "rules.txt"
+        rules.write_text(self.issuer.rule("app", "READER") + RULES)
+        code, _, errors = self.nodes.call("n1", "security", "apply", str(rules))
         if code != 0:
             raise Unable(f"the rules are refused: {errors}")
         self.for_each(range(self.options.identities), self.visit_branches, CLIENTS_AT_ONCE)
@@ -224,25 +191,25 @@ class Trial:
     def visit_branches(self, number: int) -> None:
         front, node = FRONTS[number % len(FRONTS)], NODES[number % len(NODES)]
         neighbour = (number - 1) % self.options.identities
-        with contextlib.closing(front(self.nodes, node, self.issuer.token(f"u{number}"))) as client:
+        with contextlib.closing(front(self.nodes, node, self.token(f"u{number}"))) as client:
             own, other = (client.attempt(f"users/u{owner}", f"by-{number}") for owner in (number, neighbour))
         if (own, other) != ((True, True), (False, False)):
             self.nodes.fault(f"{front.__name__}: writing and reading give {own} at home, and {other} next door")
 
     def log_in(self, number: int) -> None:
         """Tries again as a device would, and reports each such attempt."""
-        token, end = self.issuer.token(f"visitor{number}"), time.monotonic() + PATIENCE_S
+        token, end = self.token(f"visitor{number}"), time.monotonic() + PATIENCE_S
         while True:
             try:
                 return Device(self.nodes, NODES[number % len(NODES)], token).close()
-            except Unavailable as error:
-                if time.monotonic() > end:
+            except Refused as error:
+                if error.reason != SERVER_UNAVAILABLE or time.monotonic() > end:
                     raise
                 say(f"login {number} is repeated: {error}")
                 time.sleep(1)
 
     def state_bytes(self) -> float:
-        return self.nodes.metrics(1)["state_bytes"]
+        return self.nodes.metrics("n1")["state_bytes"]
 
     def log_in_many(self) -> None:
         # The first tenth fills the audit trail, which has a fixed size.
@@ -261,7 +228,7 @@ class Trial:
         """The rounds are short and take turns, because a machine's speed drifts by more than the difference."""
         with contextlib.ExitStack() as stack:
             groups = {kind: self.connect_readers(stack, kind) for kind in ("plain", "user")}
-            sender = stack.enter_context(contextlib.closing(Mqtt5(self.nodes, 1)))
+            sender = stack.enter_context(contextlib.closing(Mqtt5(self.nodes, "n1")))
             rounds = [[self.fan_out(sender, kind, readers) for kind, readers in groups.items()] for _ in range(ROUNDS)]
         plain, bound = (statistics.median(rates) for rates in zip(*rounds, strict=True))
         ratio = statistics.median(second / first for first, second in rounds)
@@ -271,8 +238,8 @@ class Trial:
             self.nodes.fault(f"the fan-out with a template has {ratio:.0%} of the rate without one")
 
     def connect_readers(self, stack: contextlib.ExitStack, kind: str) -> list[Device]:
-        tokens = (self.issuer.token(f"{kind}{number}", kind) for number in range(self.options.readers))
-        readers = [stack.enter_context(contextlib.closing(Device(self.nodes, 1, token))) for token in tokens]
+        tokens = (self.token(f"{kind}{number}", kind) for number in range(self.options.readers))
+        readers = [stack.enter_context(contextlib.closing(Device(self.nodes, "n1", token))) for token in tokens]
         for reader in readers:
             reader.subscribe(f"prices/{kind[0]}")
         return readers
@@ -280,18 +247,13 @@ class Trial:
     def fan_out(self, sender: Mqtt5, kind: str, readers: list[Device]) -> float:
         """Deliveries per second of the CPU time of the first node."""
         # With QoS 0, each reader gets the very bytes that were sent.
-        body = sized(f"prices/{kind[0]}/gold") + sender.no_properties + b"x" * 100
-        batch = (bytes([0x30, len(body)]) + body) * BATCH
-        before = self.cpu_seconds()
+        batch = p.publish(f"prices/{kind[0]}/gold", b"x" * 100) * BATCH
+        before = self.nodes.cpu_seconds("n1")
         for _ in range(BATCHES):
-            sender.socket.sendall(batch)
-            if any(reader.take(len(batch)) != batch for reader in readers):
+            sender.client.send(batch)
+            if any(reader.client.take(len(batch)) != batch for reader in readers):
                 raise ConnectionError("a reader has received other messages")
-        return len(readers) * BATCH * BATCHES / (self.cpu_seconds() - before)
-
-    def cpu_seconds(self) -> float:
-        fields = pathlib.Path(f"/proc/{self.nodes.processes['n1'].pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return len(readers) * BATCH * BATCHES / (self.nodes.cpu_seconds("n1") - before)
 
 
 def main() -> int:

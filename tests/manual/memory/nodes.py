@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import json
-import os
 import pathlib
 import resource
 import signal
@@ -18,14 +16,13 @@ from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "timing"))
 
-from cluster import CLIENTS, HEALTH, NODES, PASSWORD, PEERS, WEB, Cluster, Unable, within
+from timed_nodes import NODES, PASSWORD, TimedNodes, Unable
 
-__all__ = ["NODES", "PASSWORD", "WEB", "Unable", "within"]
+from testkit.waiting import PATIENCE_S, within
+
+__all__ = ["NODES", "PASSWORD", "PATIENCE_S", "Unable", "within"]
 
 MIB = 1 << 20
-MQTT = 4
-# The time limit of whatever normally takes a moment. It is long, as the machine may be busy.
-PATIENCE_S = 60
 BEGAN = time.monotonic()
 
 
@@ -33,7 +30,7 @@ def say(text: str) -> None:
     print(f"{time.monotonic() - BEGAN:6.0f} s  {text}", flush=True)
 
 
-class Nodes(Cluster):
+class Nodes(TimedNodes):
     """A cluster with these settings; with `data_mib`, each node runs under that `ulimit -d`."""
 
     def __init__(self, options: argparse.Namespace, settings: list[str], data_mib: int | None = None) -> None:
@@ -44,34 +41,12 @@ class Nodes(Cluster):
         self.faults: list[str] = []
 
     def prepare(self) -> None:
-        (self.folder / "admin.password").write_text(PASSWORD + "\n")
-        self.certify("ca")
-        seeds = json.dumps([self.address(node, PEERS) for node in NODES])
-        ports = {"client": CLIENTS, "peer": PEERS, "http": HEALTH, "web": WEB, "mqtt": MQTT}
+        self.create("".join(f"{line}\n" for line in self.settings), PASSWORD)
         for node in NODES:
-            self.certify("node", f"n{node}")
-            lines = [
-                f'name = "n{node}"',
-                f'dir = "{self.folder / f"data{node}"}"',
-                *(f'{section}.listen = "{self.address(node, use)}"' for section, use in ports.items()),
-                "web.plain = true",
-                f"cluster.seeds = {seeds}",
-                f"cluster.expect = {len(NODES)}",
-                'tls.ca = "ca.pem"',
-                f'tls.certificate = "n{node}.pem"',
-                f'tls.key = "n{node}.key"',
-                'security.admin_password_file = "admin.password"',
-                *self.settings,
-            ]
-            (self.folder / f"n{node}.toml").write_text("\n".join(lines) + "\n")
-            (self.folder / f"client{node}.toml").write_text(
-                f'addresses = ["{self.address(node, CLIENTS)}"]\nca = "ca.pem"\n'
-                'principal = "admin"\npassword_file = "admin.password"\n'
-            )
-            limit = f"ulimit -d {self.data_mib * 1024}; " if self.data_mib else ""
-            self.run(f"n{node}", ["sh", "-c", f'{limit}exec "$0" run --config n{node}.toml', str(self.binary)])
+            self.write_profile(f"client-{node}.toml", names=[node])
+        self.start(launcher=["sh", "-c", f'ulimit -d {self.data_mib * 1024}; exec "$@"', "sh"] if self.data_mib else [])
         if not within(PATIENCE_S, lambda: all(self.is_ready(node) for node in NODES), 0.5):
-            raise Unable(f"the nodes are not ready: {self.last_lines(1)}")
+            raise Unable(f"the nodes are not ready: {self.last_lines('n1')}")
         if not within(PATIENCE_S, lambda: all(self.metrics(node).get("state_limit_bytes") for node in NODES), 0.5):
             raise Unable("the cluster has no state limit")
 
@@ -81,17 +56,14 @@ class Nodes(Cluster):
         for thread in self.threads:
             thread.join(PATIENCE_S)
 
-    def address(self, node: int, use: int) -> str:
-        return f"127.0.0.1:{self.port_of(node, use)}"
+    def last_lines(self, node: str) -> str:
+        return " | ".join(self.log(node).splitlines()[-3:])
 
-    def last_lines(self, node: int) -> str:
-        return " | ".join((self.folder / f"n{node}.log").read_text(errors="replace").splitlines()[-3:])
-
-    def command(self, node: int, *words: str) -> list[str]:
+    def command(self, node: str, *words: str) -> list[str]:
         """The command line of a QUIC client of the node."""
-        return [str(self.binary), words[0], "--profile", str(self.folder / f"client{node}.toml"), *words[1:]]
+        return [self.program, words[0], "--profile", str(self.directory / f"client-{node}.toml"), *words[1:]]
 
-    def call(self, node: int, *words: str, text: str = "", seconds: float = PATIENCE_S) -> tuple[int, str, str]:
+    def call(self, node: str, *words: str, text: str = "", seconds: float = PATIENCE_S) -> tuple[int, str, str]:
         """Exit code, output and error output of a QUIC client. The code is -1 if it has not ended in time."""
         try:
             command = self.command(node, *words)
@@ -100,41 +72,29 @@ class Nodes(Cluster):
             return -1, (late.stdout or b"").decode(errors="replace"), f"no end within {seconds:.0f} s"
         return done.returncode, done.stdout, done.stderr.strip()
 
-    def metrics(self, node: int) -> dict[str, float]:
+    def metrics(self, node: str) -> dict[str, float]:
         """The sum of each metric's series, by its name without `quorate_`; {} without an answer."""
         found: dict[str, float] = {}
-        for line in self.request(node, HEALTH, "GET", "/metrics", seconds=10)[1].splitlines():
+        for line in self.request(node, "http", "GET", "/metrics", seconds=10)[1].splitlines():
             if line.startswith("quorate_"):
                 name = line.removeprefix("quorate_").split("{")[0].split()[0]
                 found[name] = found.get(name, 0) + float(line.rsplit(" ", 1)[1])
         return found
 
-    def memory_mib(self, node: int, field: str = "VmRSS") -> float:
-        """A field of the process's status in /proc; 0 once the process has ended."""
-        try:
-            lines = pathlib.Path(f"/proc/{self.processes[f'n{node}'].pid}/status").read_text().splitlines()
-        except OSError:
-            return 0
-        return next((int(line.split()[1]) / 1024 for line in lines if line.startswith(f"{field}:")), 0)
-
     def memories(self, field: str = "VmRSS") -> str:
         return " / ".join(f"{self.memory_mib(node, field):.0f}" for node in NODES) + " MiB"
 
-    def cpu_seconds(self) -> float:
+    def total_cpu_seconds(self) -> float:
         """CPU time of the nodes, of this program, and of the clients that have ended."""
         usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
         seconds = sum(usage.ru_utime + usage.ru_stime for usage in usages)
-        for process in self.processes.values():
-            if process.poll() is None:
-                fields = pathlib.Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-                seconds += (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-        return seconds
+        return seconds + sum(self.cpu_seconds(node) for node, process in self.running.items() if process.poll() is None)
 
     def all_run(self) -> bool:
         """Whether no node has ended. A node that has ended is a fault."""
-        ended = [node for node in NODES if self.processes[f"n{node}"].poll() is not None]
+        ended = [node for node in NODES if self.running[node].poll() is not None]
         for node in ended:
-            self.fault(f"n{node} has ended with {self.processes[f'n{node}'].returncode}: {self.last_lines(node)}")
+            self.fault(f"{node} has ended with {self.running[node].returncode}: {self.last_lines(node)}")
         return not ended
 
     def fault(self, text: str) -> None:
@@ -180,7 +140,7 @@ def judge(make: Callable[[], Nodes], trial: Callable[[Nodes], None]) -> int:
         with nodes:
             trial(nodes)
             nodes.all_run()
-            seconds = nodes.cpu_seconds()
+            seconds = nodes.total_cpu_seconds()
             say(f"CPU time of nodes and clients: {seconds:.0f} s, {seconds / (time.monotonic() - BEGAN):.2f} cores")
             faults = list(nodes.faults)
     except (Unable, KeyboardInterrupt) as why:

@@ -19,14 +19,17 @@ from __future__ import annotations
 import collections
 import contextlib
 import itertools
+import pathlib
 import statistics
 import sys
 import threading
 import time
 from collections.abc import Callable
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+
 from fronts import DONE, FRONTS, LOST, Counter, Front, Http, text_of
-from nodes import MIB, NODES, PATIENCE_S, WEB, Nodes, arguments, judge, say, within
+from nodes import MIB, NODES, PATIENCE_S, Nodes, arguments, judge, say, within
 
 GROWTH_MAX = 0.05
 KEPT_MIB_MAX, RETURN_S = 100, 60
@@ -62,7 +65,7 @@ class Churn:
     def start(self) -> None:
         for _ in range(3):
             self.counter.count()
-        code, _, errors = self.nodes.call(1, "views", "put", "copies", "map ?churn// to copies/<path(1)>")
+        code, _, errors = self.nodes.call("n1", "views", "put", "copies", "map ?churn// to copies/<path(1)>")
         if code:
             self.nodes.fault(f"the view is refused: {errors}")
         clients: list[tuple[Callable[[int], str], float]] = [
@@ -157,19 +160,21 @@ def soak(nodes: Nodes, seconds: float, scale: float) -> None:
     churn.start()
     began, reported = time.monotonic(), 0.0
     # For each node, the time and the resident memory.
-    samples: dict[int, list[tuple[float, float]]] = {node: [] for node in NODES}
+    samples: dict[str, list[tuple[float, float]]] = {node: [] for node in NODES}
     peaks = {"state_bytes": 0.0, "reader_bytes": 0.0, "journal_bytes": 0.0}
     while (now := time.monotonic() - began) < seconds:
         if not nodes.all_run():
             return
         for node in NODES:
             samples[node].append((now, nodes.memory_mib(node)))
-        metrics = nodes.metrics(NODES[len(samples[1]) % len(NODES)])
+        metrics = nodes.metrics(NODES[len(samples["n1"]) % len(NODES)])
         peaks = {name: max(peak, metrics.get(name, 0) / MIB) for name, peak in peaks.items()}
         if now >= reported + seconds / 30:
             reported = now
             sizes = ", ".join(f"{name} {metrics.get(name + '_bytes', 0) / MIB:.0f}" for name in ("state", "journal"))
-            say(f"minute {now / 60:.1f}: resident {nodes.memories()}, {sizes}, {nodes.cpu_seconds():.0f} s of CPU")
+            say(
+                f"minute {now / 60:.1f}: resident {nodes.memories()}, {sizes}, {nodes.total_cpu_seconds():.0f} s of CPU"
+            )
         time.sleep(min(2, seconds / 120))
     nodes.stop_clients()
     churn.report()
@@ -182,11 +187,11 @@ def soak(nodes: Nodes, seconds: float, scale: float) -> None:
         first = statistics.median(mib for at, mib in settled if at <= settled[0][0] + seconds / 12)
         last = statistics.median(mib for at, mib in settled if at >= settled[-1][0] - seconds / 12)
         peak, growth = max(mib for _, mib in settled), last / first - 1
-        say(f"n{node}: from {first:.1f} to {last:.1f} MiB, {growth:+.1%}; at most {peak:.0f}, formula {formula:.0f}")
+        say(f"{node}: from {first:.1f} to {last:.1f} MiB, {growth:+.1%}; at most {peak:.0f}, formula {formula:.0f}")
         if growth >= GROWTH_MAX:
-            nodes.fault(f"n{node} has grown by {growth:.1%}")
+            nodes.fault(f"{node} has grown by {growth:.1%}")
         if peak > formula:
-            nodes.fault(f"n{node} had {peak:.0f} MiB, but the formula gives {formula:.0f}")
+            nodes.fault(f"{node} had {peak:.0f} MiB, but the formula gives {formula:.0f}")
 
 
 def add_bulk(nodes: Nodes, bulk_bytes: float) -> None:
@@ -197,7 +202,7 @@ def add_bulk(nodes: Nodes, bulk_bytes: float) -> None:
             values = [(f"bulk/{size}/{number // 1000}/{number}", text_of(size, number)) for number in numbers]
             for _ in range(5):
                 try:
-                    with contextlib.closing(Http(nodes, 1)) as client:
+                    with contextlib.closing(Http(nodes, "n1")) as client:
                         outcome = update(client, values)
                 except LOST as error:
                     outcome = repr(error)
@@ -210,18 +215,18 @@ def add_bulk(nodes: Nodes, bulk_bytes: float) -> None:
         say(f"added {count} topics of {size} bytes: resident {nodes.memories()}")
 
 
-def add_and_remove(nodes: Nodes, bulk_bytes: float, empty: dict[int, float]) -> None:
+def add_and_remove(nodes: Nodes, bulk_bytes: float, empty: dict[str, float]) -> None:
     add_bulk(nodes, bulk_bytes)
     if not within(PATIENCE_S, lambda: all(nodes.metrics(node).get("state_bytes", 0) > bulk_bytes for node in NODES), 1):
         nodes.fault("not all nodes have the topics")
         return
-    code, output, errors = nodes.call(1, "topics", "remove", "?bulk/", seconds=10 * PATIENCE_S)
+    code, output, errors = nodes.call("n1", "topics", "remove", "?bulk/", seconds=10 * PATIENCE_S)
     removed = time.monotonic()
     say(f"removal: {output.strip() or errors}")
     if code:
         nodes.fault(f"the removal has failed: {errors}")
         return
-    returned: dict[int, float] = {}
+    returned: dict[str, float] = {}
     while (now := time.monotonic() - removed) < RETURN_S and nodes.all_run():
         for node in NODES:
             if nodes.memory_mib(node) <= empty[node] + KEPT_MIB_MAX:
@@ -230,10 +235,10 @@ def add_and_remove(nodes: Nodes, bulk_bytes: float, empty: dict[int, float]) -> 
     for node in NODES:
         kept = nodes.memory_mib(node) - empty[node]
         when = f"after {returned[node]:.0f} s" if node in returned else "never"
-        say(f"n{node}: peak {nodes.memory_mib(node, 'VmHWM'):.0f} MiB, within {KEPT_MIB_MAX} MiB of empty {when}")
-        say(f"n{node}: {kept:.0f} MiB more than its {empty[node]:.0f} MiB when empty, {RETURN_S} s after the removal")
+        say(f"{node}: peak {nodes.memory_mib(node, 'VmHWM'):.0f} MiB, within {KEPT_MIB_MAX} MiB of empty {when}")
+        say(f"{node}: {kept:.0f} MiB more than its {empty[node]:.0f} MiB when empty, {RETURN_S} s after the removal")
         if kept > KEPT_MIB_MAX:
-            nodes.fault(f"n{node} keeps {kept:.0f} MiB")
+            nodes.fault(f"{node} keeps {kept:.0f} MiB")
 
 
 def journal_mib(scale: float) -> int:
@@ -258,9 +263,9 @@ def main() -> int:
     def trial(nodes: Nodes) -> None:
         # An empty node has no topics, but has checked a password, for which it keeps a buffer.
         for node in NODES:
-            status, text = nodes.request(node, WEB, "GET", "/v1/topics/absent", seconds=PATIENCE_S)
+            status, text = nodes.request(node, "web", "GET", "/v1/topics/absent", seconds=PATIENCE_S)
             if status != 404:
-                nodes.fault(f"n{node} answers the read of an absent topic with {status} {text[:200]}")
+                nodes.fault(f"{node} answers the read of an absent topic with {status} {text[:200]}")
         time.sleep(10)
         empty = {node: nodes.memory_mib(node) for node in NODES}
         say(f"empty: resident {nodes.memories()}")

@@ -7,76 +7,59 @@ python3 tests/manual/timing/feeds.py [--binary PROGRAM] [--port FIRST_OF_60]
 from __future__ import annotations
 
 import argparse
-import base64
 import pathlib
-import re
 import select
 import socket
 import statistics
-import subprocess
+import sys
 import time
 
-from cluster import CLIENTS, HEALTH, NODES, PASSWORD, PEERS, WEB, Cluster, Unable, within
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
 
-REPLICAS = (4, 5, 6)
+from timed_nodes import LOGIN, NODES, TimedNodes, Unable
+
+REPLICAS = ("n4", "n5", "n6")
 # Longer than the interval in which a node updates its counters of bytes.
 SETTLING_S = 2
 
 
-class Tree(Cluster):
-    def prepare(self) -> None:
-        (self.folder / "admin.password").write_text(PASSWORD)
-        self.certify("ca")
+class Tree(TimedNodes):
+    def add(self, *nodes: str) -> None:
+        self.configure(*nodes, client_proxies="127.0.0.1")
+        self.start(*nodes)
+        self.ready(*nodes)
 
-    def add(self, *nodes: int) -> None:
-        seeds = [f"127.0.0.1:{self.port_of(voter, PEERS)}" for voter in NODES]
-        for node in nodes:
-            self.certify("node", f"n{node}")
-            ports = {"client": CLIENTS, "peer": PEERS, "http": HEALTH, "web": WEB}
-            lines = [
-                f"name = 'n{node}'\ndir = 'n{node}'\nweb.plain = true\ncluster.seeds = {seeds}",
-                *(f"{key}.listen = '127.0.0.1:{self.port_of(node, use)}'" for key, use in ports.items()),
-                f"tls = {{ ca = 'ca.pem', certificate = 'n{node}.pem', key = 'n{node}.key' }}",
-                "security.admin_password_file = 'admin.password'\nclient.proxies = ['127.0.0.1']",
-                "cluster.expect = 3" if node in NODES else "cluster.expect = 0\ncluster.role = 'replica'",
-                f"cluster.upstream = 'n{node - 1}'" if node - 1 in REPLICAS else "",
-            ]
-            (self.folder / f"n{node}.toml").write_text("\n".join(lines))
-            self.start(node)
-        if not within(60, lambda: all(self.is_ready(node) for node in nodes)):
-            raise Unable(f"{nodes} are not ready")
-
-    def bench(self, nodes: tuple[int, ...], *arguments: str) -> str:
-        addresses = [f"127.0.0.1:{self.port_of(node, CLIENTS)}" for node in nodes]
-        profile = self.folder / "client.toml"
-        profile.write_text(
-            f"addresses = {addresses}\nca = 'ca.pem'\nprincipal = 'admin'\npassword_file = 'admin.password'"
+    def add_replica(self, node: str, upstream: str | None) -> None:
+        self.create_node(
+            node, "cluster.role = 'replica'\n" + (f"cluster.upstream = '{upstream}'\n" if upstream else "")
         )
-        return subprocess.check_output([self.binary, "bench", *arguments, "--profile", profile], text=True)
+        self.add(node)
+
+    def bench(self, nodes: tuple[str, ...], *arguments: str) -> str:
+        return self.run("bench", *arguments, "--profile", self.write_profile("bench.toml", names=nodes))
 
     def voters_sent_bytes(self) -> float:
         time.sleep(SETTLING_S)
-        texts = "".join(self.request(node, HEALTH, "GET", "/metrics")[1] for node in NODES)
-        return sum(map(float, re.findall(r'quorate_network_sent_bytes_total\{[^}]*"peer"[^}]*\} (\S+)', texts)))
+        return sum(self.metric("network_sent_bytes_total", node, '"peer"') for node in NODES)
 
-    def load_bytes(self, leader: int) -> float:
+    def load_bytes(self, leader: str) -> float:
         """What the voters send to peers during a fixed load."""
         before = self.voters_sent_bytes()
         self.bench((leader,), "fanout", "--subscribers=1", "--rate=10000", "--seconds=4")
         return self.voters_sent_bytes() - before
 
-    def delays_ms(self, leader: int) -> dict[int, list[float]]:
+    def delays_ms(self, leader: str) -> dict[str, list[float]]:
         """From a write at the leader to its event there and at each replica."""
         self.write(leader, 0)
-        login = f"HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Basic {base64.b64encode(f'admin:{PASSWORD}'.encode()).decode()}\r\n"
+        login = f"HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: {LOGIN['Authorization']}\r\n"
         streams = {
-            socket.create_connection(("127.0.0.1", self.port_of(node, WEB))): node for node in (leader, *REPLICAS)
+            socket.create_connection(("127.0.0.1", self.port("web", node))): node for node in (leader, *REPLICAS)
         }
         for stream in streams:
             stream.sendall(f"GET /v1/events?select=timing {login}\r\n".encode())
         time.sleep(SETTLING_S)
-        delays: dict[int, list[float]] = {node: [] for node in streams.values()}
-        with socket.create_connection(("127.0.0.1", self.port_of(leader, WEB))) as writer:
+        delays: dict[str, list[float]] = {node: [] for node in streams.values()}
+        with socket.create_connection(("127.0.0.1", self.port("web", leader))) as writer:
             for value in map(str, range(900_000_000, 900_000_500)):
                 waiting, began = list(streams), time.perf_counter()
                 head = f"PUT /v1/topics/timing {login}Content-Type: application/json\r\nContent-Length: {len(value)}"
@@ -103,8 +86,8 @@ def main() -> None:
         tree.add(*NODES)
         leader = tree.leader() or NODES[0]
         print(f"no replica: the voters send {tree.load_bytes(leader) / 1e6:.2f} MB", flush=True)
-        for level, node in enumerate(REPLICAS, 1):
-            tree.add(node)
+        for level, (node, upstream) in enumerate(zip(REPLICAS, (None, *REPLICAS)), 1):
+            tree.add_replica(node, upstream)
             print(f"{level} levels: the voters send {tree.load_bytes(leader) / 1e6:.2f} MB", flush=True)
         for level, delays in enumerate(tree.delays_ms(leader).values()):
             percentiles = statistics.quantiles(delays, n=100)

@@ -25,7 +25,12 @@ import statistics
 import sys
 import time
 
-from cluster import NODES, Cluster, Unable, within
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+
+from slow_nodes import SlowNodes
+from timed_nodes import NODES, Unable
+
+from testkit.waiting import within
 
 ROUND_TRIPS = (1, 10, 30, 70, 130, 250)
 FLUSHES = (0, 20, 60, 100, 400)
@@ -77,7 +82,7 @@ def say(text: str) -> None:
     print(f"{time.strftime('%H:%M:%S')}  {text}", flush=True)
 
 
-def write_steadily(nodes: Cluster, cell: Cell) -> None:
+def write_steadily(nodes: SlowNodes, cell: Cell) -> None:
     """Writes by every node in turn, without waiting for the answers."""
 
     def write(number: int) -> tuple[int, float]:
@@ -99,7 +104,7 @@ def write_steadily(nodes: Cluster, cell: Cell) -> None:
     cell.refused = sorted(status for status, _ in took if status not in (200, 201))
 
 
-def kill_leader(nodes: Cluster, cell: Cell, limit: float) -> int | None:
+def kill_leader(nodes: SlowNodes, cell: Cell, limit: float) -> str | None:
     """Kills the leader and writes by the others until it works; returns who was killed."""
     leader = within(20, nodes.leader)
     if not leader:
@@ -129,22 +134,21 @@ def kill_leader(nodes: Cluster, cell: Cell, limit: float) -> int | None:
 
 def look_at(cell: Cell, arguments: argparse.Namespace) -> None:
     """Runs one cell and fills it in."""
-    with Cluster(arguments.binary, arguments.port, arguments.keep) as nodes:
+    with SlowNodes(arguments.binary, arguments.port, arguments.keep) as nodes:
         nodes.slow(cell.round_trip, cell.flush)
         began = time.monotonic()
-        for node in NODES:
-            nodes.start(node)
-        if not within(BOOTSTRAP_S + 20, lambda: all(map(nodes.is_ready, NODES))):
+        nodes.start()
+        if not within(BOOTSTRAP_S + 20, lambda: all(nodes.is_ready(node, timeout=1) for node in NODES)):
             cell.faults.append(f"no cluster after {BOOTSTRAP_S + 20:.0f} s")
             return
         cell.bootstrap = time.monotonic() - began
         if cell.bootstrap > BOOTSTRAP_S:
             cell.faults.append(f"bootstrapped after {cell.bootstrap:.0f} s")
-        before = nodes.status(1).get("term")
-        lost = sum(nodes.said(node, "Q-203") for node in NODES)
+        before = nodes.status_at("n1").get("term")
+        lost = nodes.log().count("Q-203")
         write_steadily(nodes, cell)
-        after = nodes.status(1).get("term")
-        lost = sum(nodes.said(node, "Q-203") for node in NODES) - lost
+        after = nodes.status_at("n1").get("term")
+        lost = nodes.log().count("Q-203") - lost
         if before != after or before is None:
             cell.faults.append(f"the leader changed: term {before}, then {after}")
         if lost:
@@ -158,7 +162,7 @@ def look_at(cell: Cell, arguments: argparse.Namespace) -> None:
                 break
             if kill + 1 < (arguments.kills or (KILLS if is_first else 1)):
                 nodes.start(killed)
-                if not within(READY_S, lambda: all(map(nodes.is_ready, NODES))):
+                if not within(READY_S, lambda: all(nodes.is_ready(node, timeout=1) for node in NODES)):
                     cell.faults.append("the killed node did not return")
                     break
         if is_first and len(cell.failovers) == KILLS:
@@ -180,9 +184,6 @@ def main() -> int:
     arguments = parser.parse_args()
     # `with` ends the nodes then too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
-    if not arguments.binary.exists():
-        print(f"{arguments.binary} is missing: build it, or name another program with --binary", file=sys.stderr)
-        return 2
     cells = [Cell(round_trip, flush) for round_trip in arguments.round_trip for flush in arguments.flush]
     for number, cell in enumerate(cells, 1):
         say(f"cell {number} of {len(cells)}: round trip {cell.round_trip} ms, flush +{cell.flush} ms")

@@ -13,11 +13,13 @@ from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "standard"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-import mqtt_packets as p
-from mqtt_client import Client, unique
 from mqtt_mosquitto import mosquitto
 from mqtt_nodes import started
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client, unique
 
 PATIENCE_S = 60
 
@@ -86,15 +88,15 @@ def check_bridge(node_port: int, site_port: int, topics: str) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program")
-    parser.add_argument("--port", type=int, default=24100, help="the first of 11 free ports (default: %(default)s)")
+    parser.add_argument("--port", type=int, default=24200, help="the first of 11 free ports (default: %(default)s)")
     arguments = parser.parse_args()
     # The brokers are ended on the way out.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with started(arguments.program, arguments.port, 1) as nodes:
-        script, web_port = Path(__file__).with_name("mqtt_js_bursts.mjs"), arguments.port + 3
-        subprocess.run(["node", str(script), str(nodes.mqtt()), str(web_port)], check=True, timeout=300)
+        script, web_port = Path(__file__).with_name("mqtt_js_bursts.mjs"), nodes.port("web")
+        subprocess.run(["node", str(script), str(nodes.port("mqtt")), str(web_port)], check=True, timeout=300)
         for topics in ("# both", "# both 2"):
-            check_bridge(nodes.mqtt(), arguments.port + 10, topics)
+            check_bridge(nodes.port("mqtt"), arguments.port + 10, topics)
 
 
 if __name__ == "__main__":

@@ -24,18 +24,19 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import json
 import os
 import pathlib
 import signal
 import subprocess
 import sys
-import tempfile
 import time
-import urllib.request
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+
+from testkit.cluster import Cluster, Listener
 
 HERE = pathlib.Path(__file__).resolve().parent
 CRATE = HERE / "rumqttc"
@@ -46,19 +47,16 @@ JAVA_PATH = f"{JAVA_ADAPTERS}:{MODULES}/java/*"
 # Twelve of these virtual machines start at once.
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m", "-cp", JAVA_PATH, "Adapter"]
 NODES = 3
-PORTS_PER_NODE = 10
-# A node's ports from its first one on.
-HEALTH, WEB, MQTT = 2, 3, 4
-CLIENTS = {
-    "mosquitto-clients": (MQTT, ["bash", str(HERE / "mosquitto_adapter.bash")]),
-    "mqtt.js": (MQTT, ["node", str(HERE / "mqtt_js_adapter.mjs"), "mqtt"]),
-    "mqtt.js, WebSocket": (WEB, ["node", str(HERE / "mqtt_js_adapter.mjs"), "ws"]),
-    "paho-mqtt": (MQTT, [sys.executable, str(HERE / "paho_adapter.py")]),
-    "aiomqtt": (MQTT, [sys.executable, str(HERE / "aiomqtt_adapter.py")]),
-    "rumqttc": (MQTT, [str(CRATE / "target/debug/rumqttc-adapter")]),
-    "Paho for Java": (MQTT, [*JAVA, "paho"]),
-    "HiveMQ": (MQTT, [*JAVA, "hivemq"]),
-    "Paho for Go": (MQTT, [str(GO_ADAPTER)]),
+CLIENTS: dict[str, tuple[Listener, list[str]]] = {
+    "mosquitto-clients": ("mqtt", ["bash", str(HERE / "mosquitto_adapter.bash")]),
+    "mqtt.js": ("mqtt", ["node", str(HERE / "mqtt_js_adapter.mjs"), "mqtt"]),
+    "mqtt.js, WebSocket": ("web", ["node", str(HERE / "mqtt_js_adapter.mjs"), "ws"]),
+    "paho-mqtt": ("mqtt", [sys.executable, str(HERE / "paho_adapter.py")]),
+    "aiomqtt": ("mqtt", [sys.executable, str(HERE / "aiomqtt_adapter.py")]),
+    "rumqttc": ("mqtt", [str(CRATE / "target/debug/rumqttc-adapter")]),
+    "Paho for Java": ("mqtt", [*JAVA, "paho"]),
+    "HiveMQ": ("mqtt", [*JAVA, "hivemq"]),
+    "Paho for Go": ("mqtt", [str(GO_ADAPTER)]),
 }
 # These publish many messages without waiting for acknowledgements. defaults.py has the bursts of mqtt.js.
 BURSTING = ("Paho for Java", "HiveMQ", "Paho for Go")
@@ -168,43 +166,30 @@ class Adapter(Process):
 
 
 @dataclass
-class Nodes:
-    folder: pathlib.Path
-    base_port: int
+class Placement:
+    cluster: Cluster
     # The node that is killed, and then the two others.
-    order: list[int]
+    order: list[str]
 
-    def port(self, place: int, use: int) -> int:
-        return self.base_port + PORTS_PER_NODE * self.order[place] + use
-
-    def kill_first(self) -> None:
-        os.kill(int((self.folder / f"cluster/n{self.order[0] + 1}/pid").read_text()), signal.SIGKILL)
+    def port(self, place: int, use: Listener) -> int:
+        return self.cluster.port(use, self.order[place])
 
 
-@contextlib.asynccontextmanager
-async def three_nodes(program: pathlib.Path, folder: pathlib.Path, port: int) -> AsyncIterator[Nodes]:
+@contextlib.contextmanager
+def three_nodes(program: pathlib.Path, port: int) -> Iterator[Placement]:
     """A cluster whose leader is the node that will be killed."""
-    options = ["--nodes", str(NODES), "--no-restart", "--dir", str(folder / "cluster"), "--base-port", str(port)]
-    dev = Process([str(program), "dev", *options], folder / "cluster.log")
-    try:
-        await dev.until_said("ready")
-        with urllib.request.urlopen(f"http://127.0.0.1:{port + HEALTH}/status", timeout=PATIENCE_S) as status:
-            leader = int(json.load(status)["leader"][1:]) - 1
-        yield Nodes(folder, port, [(leader + step) % NODES for step in range(NODES)])
-    except Failed:
-        print(*dev.lines()[-40:], sep="\n", file=sys.stderr)
-        raise
-    finally:
-        dev.process.send_signal(signal.SIGINT)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            dev.process.wait(PATIENCE_S)
-        dev.kill()
+    with Cluster.temporary(program, port, NODES) as cluster:
+        cluster.create()
+        cluster.start()
+        cluster.ready()
+        leader = cluster.until(cluster.leader)
+        yield Placement(cluster, sorted(cluster.names, key=lambda name: name != leader))
 
 
 class Row:
     """One client in one version, three times: each at another node, and all with topics of their own."""
 
-    def __init__(self, client: str, version: int, nodes: Nodes, cleanup: contextlib.ExitStack) -> None:
+    def __init__(self, client: str, version: int, nodes: Placement, cleanup: contextlib.ExitStack) -> None:
         self.title, self.nodes = f"{client}, {VERSIONS[version]}", nodes
         self.root = "".join(filter(str.isalnum, client)) + str(version)
         self.use, command = CLIENTS[client]
@@ -215,13 +200,13 @@ class Row:
             "QUORATE_MODULES": str(MODULES),
             "PYTHONPATH": f"{MODULES}/python",
             "PYTHONUNBUFFERED": "1",
-            "QUORATE_PASSWORD": (nodes.folder / "cluster/admin.password").read_text().strip(),
+            "QUORATE_PASSWORD": nodes.cluster.password(),
         }
 
         def start(role: str, session_s: int = 0) -> Adapter:
             name = f"{self.root}-{role}"
             arguments = [str(version), name, str(session_s), f"{self.root}/inbox/will/{role}"]
-            adapter = Adapter(command + arguments, nodes.folder / f"{name}.log", environment)
+            adapter = Adapter(command + arguments, nodes.cluster.directory / f"{name}.log", environment)
             cleanup.callback(adapter.kill)
             return adapter
 
@@ -342,9 +327,9 @@ def report(rows: list[Row]) -> None:
     print("* The client does not show Session Present.")
 
 
-async def run(program: pathlib.Path, folder: pathlib.Path, port: int, clients: list[str]) -> bool:
+async def run(program: pathlib.Path, port: int, clients: list[str]) -> bool:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
-    async with three_nodes(program, folder, port) as nodes:
+    with three_nodes(program, port) as nodes:
         with contextlib.ExitStack() as cleanup:
             rows = [Row(client, version, nodes, cleanup) for client in clients for version in VERSIONS]
             # Interpreters that start would take the processors from the nodes.
@@ -356,7 +341,7 @@ async def run(program: pathlib.Path, folder: pathlib.Path, port: int, clients: l
             for group, pause_s in ((early, 3 * QUIET_S), ([row for row in rows if row not in early], 0)):
                 await asyncio.gather(*(row.cell("resume", Row.publish_around_kill, "before") for row in group))
                 await asyncio.sleep(pause_s)
-            nodes.kill_first()
+            nodes.cluster.kill(nodes.order[0])
             await asyncio.gather(*(row.cell("resume", Row.resume) for row in rows))
             report(rows)
             return not any(row.failures for row in rows)
@@ -376,7 +361,7 @@ def build_adapters(clients: list[str]) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=pathlib.Path)
-    parser.add_argument("--port", type=int, default=23000, help="the first of 30 free ones (default: %(default)s)")
+    parser.add_argument("--port", type=int, default=23100, help="the first of 30 free ones (default: %(default)s)")
     parser.add_argument("--client", action="append", choices=CLIENTS, help="test only this client; may be repeated")
     arguments = parser.parse_args()
     if "QUORATE_MODULES" not in os.environ:
@@ -384,13 +369,10 @@ def main() -> int:
     clients = arguments.client or list(CLIENTS)
     build_adapters(clients)
     start = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="interop-") as folder:
-        try:
-            passed = asyncio.run(run(arguments.program.resolve(), pathlib.Path(folder), arguments.port, clients))
-        except Failed as why:
-            sys.exit(str(why))
-        except (asyncio.CancelledError, KeyboardInterrupt):
-            sys.exit("interrupted")
+    try:
+        passed = asyncio.run(run(arguments.program, arguments.port, clients))
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        sys.exit("interrupted")
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - start:.0f} s")
     return 0 if passed else 1
 

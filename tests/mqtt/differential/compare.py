@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "standard"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from differences import ALLOWED, Verdict, judge
 from mqtt_mosquitto import mosquitto
@@ -40,12 +41,12 @@ connection_messages false
 """
 # No node fails in this test. A node that a saturated machine holds up must not be taken for a failed one, whose clients are
 # disconnected and have their wills published.
-CLUSTER_SETTINGS = """
-election_min = "1s"
-election_max = "2s"
-quorum_timeout = "60s"
-node_lost_timeout = "60s"
-"""
+CLUSTER_SETTINGS = {
+    "cluster_election_min": "1s",
+    "cluster_election_max": "2s",
+    "cluster_quorum_timeout": "60s",
+    "cluster_node_lost_timeout": "60s",
+}
 FAILURES_MAX = 5
 REPLAYED_PERCENT_MAX = 5
 
@@ -175,7 +176,7 @@ def finds_faulty_broker(oracle: Broker, port: int, setting: str) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program")
-    parser.add_argument("--port", type=int, default=24000, help="the first of 32 free ports (default: %(default)s)")
+    parser.add_argument("--port", type=int, default=24300, help="the first of 32 free ports (default: %(default)s)")
     parser.add_argument("--sequences", type=int, default=200, help="how many seeds run (default: %(default)s)")
     parser.add_argument("--first-seed", type=int, default=0, help="where they begin (default: %(default)s)")
     parser.add_argument("--steps", type=int, default=20, help="random steps in a sequence (default: %(default)s)")
@@ -186,9 +187,9 @@ def main() -> int:
     # The brokers are ended on the way out.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     port = arguments.port + 10 * NODES
-    with mosquitto(port, SETTINGS), started(arguments.program, arguments.port, NODES, CLUSTER_SETTINGS) as nodes:
+    with mosquitto(port, SETTINGS), started(arguments.program, arguments.port, NODES, **CLUSTER_SETTINGS) as nodes:
         oracle = Broker((port,), is_mosquitto=True)
-        cluster = Broker(tuple(map(nodes.mqtt, range(NODES))))
+        cluster = Broker(tuple(nodes.port("mqtt", name) for name in nodes.names))
         comparison = Comparison(cluster, oracle, arguments.steps)
         if arguments.seed is not None:
             return 0 if replay_one(comparison, arguments.seed, arguments.shrink) else 1

@@ -10,8 +10,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-import mqtt_packets as p
-from mqtt_client import Client
 from sequences import (
     Connect,
     Disconnect,
@@ -25,6 +23,9 @@ from sequences import (
     Subscribe,
     Unsubscribe,
 )
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
 
 # Subscribes to everything, and is always connected. It shows when a will has been published.
 OBSERVER = "observer"

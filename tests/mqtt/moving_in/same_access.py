@@ -12,21 +12,21 @@ import json
 import os
 import random
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "standard"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-import mqtt_packets as p
-from mqtt_client import Client
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
+from testkit.ports import accepts
+from testkit.waiting import PATIENCE_S, within
 
 ANONYMOUS = ""
 # It may do everything, and publishes the messages that the others may or may not read.
@@ -151,13 +151,8 @@ def serving(command: list[str], directory: Path, port: int, environment: dict[st
     with log.open("w") as output:
         process = subprocess.Popen(command, cwd=directory, env=environment, stdout=output, stderr=output)
     try:
-        deadline = time.monotonic() + 60
-        while True:
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", port)) == 0:
-                    break
-            assert process.poll() is None and time.monotonic() < deadline, log.read_text()
-            time.sleep(0.05)
+        is_over = within(PATIENCE_S, lambda: process.poll() is not None or accepts(port))
+        assert is_over and process.poll() is None, log.read_text()
         yield
     finally:
         process.kill()

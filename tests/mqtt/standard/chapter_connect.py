@@ -1,14 +1,14 @@
 """Sections 3.1, 3.2, 3.12 and 3.14: connections, sessions and wills; and 4.12, enhanced authentication."""
 
-import os
 import re
 import signal
 import string
 import time
 
-import mqtt_packets as p
 from mqtt_nodes import CLOSED, Case
-from mqtt_packets import MALFORMED, PROTOCOL_ERROR
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_packets import MALFORMED, PROTOCOL_ERROR
 
 
 def connect_with(flags: int, fields: bytes, protocol: str = "MQTT", version: int = 5) -> bytes:
@@ -240,24 +240,23 @@ class Refusals(Case):
 class Stop(Case):
     def test_a_node_that_leaves_names_the_ready_ones(self) -> None:
         self.use_own_nodes(3)
-        for node, ready in enumerate(([1, 2], [2], [])):
-            clients = [self.lasting(node=node, present=node > 0), *(self.client(node=node) for _ in range(7))]
-            if node == 0:
+        for node, ready in {"n1": ["n2", "n3"], "n2": ["n3"], "n3": []}.items():
+            clients = [self.lasting(node=node, present=node != "n1"), *(self.client(node=node) for _ in range(7))]
+            if node == "n1":
                 self.nodes.run("node", "drain", str(self.nodes.directory / "n1"))
             else:
-                os.kill(self.nodes.pid(node), signal.SIGTERM)
+                self.nodes.running[node].terminate()
             last = [client.until_closed()[-1] for client in clients]
-            expected = {(0x9C, f"127.0.0.1:{self.nodes.mqtt(other)}") for other in ready} or {(0x8B, None)}
+            expected = {(0x9C, self.nodes.address("mqtt", other)) for other in ready} or {(0x8B, None)}
             self.assertEqual({(it.reason, it.properties.get("server")) for it in last}, expected)
 
     def test_a_node_that_leaves_does_not_name_one_that_hangs(self) -> None:
         self.use_own_nodes(3)
         clients = [self.client() for _ in range(8)]
-        os.kill(self.nodes.pid(2), signal.SIGSTOP)
-        self.addCleanup(self.nodes.kill, 2)
+        self.nodes.running["n3"].send_signal(signal.SIGSTOP)
         # The other two have a leader.
-        self.client(node=1).publish(self.topic)
-        os.kill(self.nodes.pid(0), signal.SIGTERM)
+        self.client(node="n2").publish(self.topic)
+        self.nodes.running["n1"].terminate()
         named = {client.until_closed()[-1].properties.get("server") for client in clients}
         # On a busy machine the healthy node may answer too late as well.
-        self.assertLessEqual(named, {f"127.0.0.1:{self.nodes.mqtt(1)}", None})
+        self.assertLessEqual(named, {self.nodes.address("mqtt", "n2"), None})

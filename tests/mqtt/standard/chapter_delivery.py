@@ -2,10 +2,11 @@
 
 import time
 
-import mqtt_packets as p
-from mqtt_client import Client
 from mqtt_nodes import CLOSED, Case
-from mqtt_packets import Packet
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
+from testkit.mqtt_packets import Packet
 
 
 class Receiving(Case):
@@ -59,7 +60,7 @@ class Receiving(Case):
 
     def test_a_client_above_the_servers_quota_is_disconnected(self) -> None:
         self.use_own_nodes(1)
-        self.restart(0, mqtt_receive_maximum="64")
+        self.nodes.restart("n1", mqtt_receive_maximum="64")
         client = self.client()
         most = client.connack.properties["receive_max"]
         client.send(*(p.publish(self.topic, qos=2, packet_id=number + 1) for number in range(most)))
@@ -70,7 +71,7 @@ class Receiving(Case):
     def test_qos_1_above_the_servers_quota_waits(self) -> None:
         """The bridge of Mosquitto 2.0 ignores that quota."""
         self.use_own_nodes(1)
-        self.restart(0, mqtt_receive_maximum="64")
+        self.nodes.restart("n1", mqtt_receive_maximum="64")
         client, numbers = self.client(), range(1, 1001)
         client.send(*(p.publish(self.topic, qos=1, packet_id=number) for number in numbers))
         self.assertEqual({client.expect(p.PUBACK, number).reason for number in numbers}, {0})
@@ -169,8 +170,8 @@ class Sending(Case):
     def test_a_node_without_a_quorum_acknowledges_nothing_and_disconnects(self) -> None:
         self.use_own_nodes(3)
         client = self.lasting()
-        self.nodes.kill(1)
-        self.nodes.kill(2)
+        self.nodes.kill("n2")
+        self.nodes.kill("n3")
         client.send(p.publish(self.topic, qos=1))
         client.socket.settimeout(60)
         self.assertEqual([found.kind for found in client.until_closed()], [p.DISCONNECT])

@@ -2,9 +2,10 @@
 
 from typing import Any
 
-import mqtt_packets as p
 from mqtt_nodes import CLOSED, Case
-from mqtt_packets import MALFORMED, PROTOCOL_ERROR, Packet
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_packets import MALFORMED, PROTOCOL_ERROR, Packet
 
 
 class Encoding(Case):

@@ -3,9 +3,10 @@
 import time
 from typing import Any
 
-import mqtt_packets as p
 from mqtt_nodes import Case
-from mqtt_packets import MALFORMED, PROTOCOL_ERROR
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_packets import MALFORMED, PROTOCOL_ERROR
 
 
 class Messages(Case):

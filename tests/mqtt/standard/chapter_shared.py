@@ -1,8 +1,9 @@
 """Section 4.8: shared subscriptions."""
 
-import mqtt_packets as p
-from mqtt_client import Client
 from mqtt_nodes import Case
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
 
 
 class Shared(Case):
@@ -66,9 +67,9 @@ class Shared(Case):
 
     def test_no_message_is_lost_with_the_node_of_a_member(self) -> None:
         self.use_own_nodes(3)
-        self.subscriber(self.share, node=0)
-        member, sender = self.subscriber(self.share, node=1), self.client(node=2)
-        self.nodes.kill(0)
+        self.subscriber(self.share, node="n1")
+        member, sender = self.subscriber(self.share, node="n2"), self.client(node="n3")
+        self.nodes.kill("n1")
         for number in range(30):
             sender.publish(self.topic, str(number))
         member.socket.settimeout(60)

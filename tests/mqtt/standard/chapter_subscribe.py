@@ -2,10 +2,11 @@
 
 import itertools
 
-import mqtt_packets as p
-from mqtt_client import Client
 from mqtt_nodes import CLOSED, Case
-from mqtt_packets import MALFORMED, PROTOCOL_ERROR
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
+from testkit.mqtt_packets import MALFORMED, PROTOCOL_ERROR
 
 
 class Subscriptions(Case):
@@ -250,7 +251,7 @@ class RetainedBeginnings(Case):
         client.subscribe(f"{self.topic}/#", 0x11)
         client.publish(f"{self.topic}/2", "new", 0, retain=True)
         client.publish(f"{self.topic}-other")
-        self.restart(0)
+        self.nodes.restart("n1")
         self.assertEqual(self.lasting(True).payloads(), ["x", "x", "new"])
 
     def test_unfinished_retained_messages_end_with_the_newest_value(self) -> None:

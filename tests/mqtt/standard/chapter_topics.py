@@ -1,7 +1,8 @@
 """Sections 3.1.2.5 and 3.3.1.3 where topics matter: wills and retained messages while these are added and removed."""
 
-import mqtt_packets as p
 from mqtt_nodes import Case
+
+from testkit import mqtt_packets as p
 
 
 class Topics(Case):

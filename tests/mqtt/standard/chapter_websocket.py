@@ -3,9 +3,10 @@
 import itertools
 import os
 
-import mqtt_packets as p
-from mqtt_client import Client
 from mqtt_nodes import Case
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
 
 CONTINUATION, TEXT, BINARY, CLOSE, PING, FINAL = 0, 1, 2, 8, 9, 0x80
 
@@ -44,7 +45,7 @@ class WebSocketClient(Client):
 
 class WebSockets(Case):
     def upgraded(self, protocols: str = "mqtt") -> tuple[WebSocketClient, list[str]]:
-        client = WebSocketClient(self.nodes.port + 3)
+        client = WebSocketClient(self.nodes.port("web"))
         self.addCleanup(client.socket.close)
         head = client.upgrade(protocols)
         self.addCleanup(client.frames.close)

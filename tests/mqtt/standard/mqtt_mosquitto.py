@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from mqtt_nodes import until
+from testkit.waiting import PATIENCE_S, within
 
 
 @contextmanager
@@ -22,8 +22,8 @@ def mosquitto(port: int, settings: str) -> Iterator[Path]:
         command = [program, "-c", str(configuration)]
         with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
             try:
-                until(lambda: process.poll() is not None or " running" in log.read_text())
-                assert process.poll() is None, log.read_text()
+                is_over = within(PATIENCE_S, lambda: process.poll() is not None or " running" in log.read_text())
+                assert is_over and process.poll() is None, log.read_text()
                 yield log
             finally:
                 process.kill()

@@ -1,14 +1,14 @@
 """What the pages in docs/mqtt promise beyond the standard."""
 
-import os
 import signal
 import ssl
 import time
 
-import mqtt_packets as p
 from chapter_websocket import WebSocketClient
-from mqtt_client import Client
-from mqtt_nodes import CLOSED, Case, until
+from mqtt_nodes import CLOSED, Case
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import Client
 
 MALFORMED = b"\0\0"
 
@@ -17,25 +17,25 @@ class Operation(Case):
     def test_an_empty_will_removes_its_topic_after_the_death_of_its_node(self) -> None:
         self.use_own_nodes(3)
         self.client(will=p.will(self.topic, "", retain=True)).publish(self.topic, "online", retain=True)
-        watcher = self.subscriber(options=0, node=1)
+        watcher = self.subscriber(options=0, node="n2")
         self.assertEqual(watcher.message().payload, b"online")
         self.assertIn(self.topic, self.nodes.run("topics", "list"))
-        self.nodes.kill(0)
+        self.nodes.kill("n1")
         self.assertEqual(watcher.message().payload, b"")
         self.assertNotIn(self.topic, self.nodes.run("topics", "list"))
 
     def test_a_device_that_returns_before_the_will_of_its_dead_node_stays_online(self) -> None:
         self.use_own_nodes(3)
-        will, watcher = p.will(self.topic, retain=True), self.subscriber(f"{self.topic}/other", node=1)
+        will, watcher = p.will(self.topic, retain=True), self.subscriber(f"{self.topic}/other", node="n2")
         self.client(will=will).publish(self.topic, "first", retain=True)
         self.client(will=p.will(f"{self.topic}/other"))
         # The new connection comes first, so that it does not race with the detection of the failure.
-        self.client(node=1, will=will).publish(self.topic, "online", retain=True)
-        self.nodes.kill(0)
+        self.client(node="n2", will=will).publish(self.topic, "online", retain=True)
+        self.nodes.kill("n1")
         self.assertEqual(watcher.message().payload, b"gone")
         # A new session waits for all wills that are due.
-        self.assertEqual(self.client("reader", node=1).drain(), [])
-        self.assertEqual(self.subscriber(node=1).payloads(), ["online"])
+        self.assertEqual(self.client("reader", node="n2").drain(), [])
+        self.assertEqual(self.subscriber(node="n2").payloads(), ["online"])
 
     def test_an_unanswered_empty_message_does_not_change_the_type_check_of_other_names(self) -> None:
         client = self.client()
@@ -49,7 +49,7 @@ class Operation(Case):
         self.use_own_nodes(1)
         for name in "ab":
             self.client().publish(name, retain=True)
-        self.restart(0, mqtt_topics_max="3")
+        self.nodes.restart("n1", mqtt_topics_max="3")
         client = self.client()
         client.publish("c", retain=True)
         client.send(p.publish("d", "x", 1, 1, retain=True))
@@ -59,23 +59,23 @@ class Operation(Case):
 
     def test_a_client_with_tls_is_referred_to_a_port_with_tls(self) -> None:
         self.use_own_nodes(3)
-        addresses = [f"127.0.0.1:{self.nodes.mqtt(node) + 1}" for node in (0, 1)]
-        first, _ = (self.restart(node, mqtt_tls_listen=it, mqtt_tls_advertise=it) for node, it in enumerate(addresses))
+        addresses = {node: self.nodes.address("mqtt_tls", node) for node in ("n1", "n2")}
+        for node, address in addresses.items():
+            self.nodes.restart(node, mqtt_tls_listen=address, mqtt_tls_advertise=address)
         tls = ssl.create_default_context(cafile=self.nodes.directory / "ca.pem")
-        clients = [Client(self.nodes.mqtt() + 1) for _ in range(4)]
+        clients = [Client(self.nodes.port("mqtt_tls")) for _ in range(4)]
         for client in clients:
             client.socket = self.enterContext(tls.wrap_socket(client.socket, server_hostname="127.0.0.1"))
             self.assertEqual(client.connect().reason, 0)
-        first.terminate()
-        self.assertEqual({client.until_closed()[-1].properties.get("server") for client in clients}, {addresses[1]})
+        self.nodes.running["n1"].terminate()
+        self.assertEqual({client.until_closed()[-1].properties.get("server") for client in clients}, {addresses["n2"]})
 
 
 class Refusals(Case):
     def logged(self, last: str) -> list[str]:
         """The lines of Q-412, once the log has this text."""
-        log = self.nodes.directory / "n1" / "node.log"
-        until(lambda: last in log.read_text())
-        return [line for line in log.read_text().splitlines() if "Q-412" in line]
+        self.nodes.until(lambda: last in self.nodes.log("n1"))
+        return [line for line in self.nodes.log("n1").splitlines() if "Q-412" in line]
 
     def test_the_first_refusal_of_each_kind_is_logged_with_its_reason(self) -> None:
         self.use_own_nodes(1)
@@ -118,8 +118,8 @@ class Refusals(Case):
             client.expect(p.PUBACK)
         lines = self.logged("last-device")
         self.assertEqual(['principal="pump"' in line for line in lines], [False] * 2 + [True] * 5)
-        until(lambda: " pump from " in self.nodes.run("audit", "--act", "refusal"))
-        recorded = (self.nodes.directory / "n1" / "node.log").read_text() + self.nodes.run("audit")
+        self.nodes.until(lambda: " pump from " in self.nodes.run("audit", "--act", "refusal"))
+        recorded = self.nodes.log("n1") + self.nodes.run("audit")
         self.assertNotIn(token, recorded)
         self.assertNotIn("pw-of-pump", recorded)
 
@@ -212,7 +212,7 @@ class RepeatedViolations(Case):
             self.assertEqual(client.connect().reason, 0)
 
     def test_the_answer_waits_on_a_websocket_too(self) -> None:
-        client = WebSocketClient(self.nodes.port + 3)
+        client = WebSocketClient(self.nodes.port("web"))
         self.addCleanup(client.socket.close)
         client.upgrade("mqtt")
         self.addCleanup(client.frames.close)
@@ -226,14 +226,14 @@ class RepeatedViolations(Case):
     def end_node_during_the_wait(self, how: signal.Signals) -> list[int]:
         """The session continues, and its will comes once. Returns the reasons of the last packets."""
         self.use_own_nodes(3)
-        watcher, client = self.subscriber(options=0, node=1), self.lasting(will=p.will(self.topic, "gone"))
+        watcher, client = self.subscriber(options=0, node="n2"), self.lasting(will=p.will(self.topic, "gone"))
         self.violate(client.source, 30)
         client.send(MALFORMED)
         self.assertEqual(watcher.message().payload, b"gone")
-        os.kill(self.nodes.pid(0), how)
+        self.nodes.running["n1"].send_signal(how)
         last = client.until_closed()
         watcher.publish(self.name)
-        self.lasting(present=True, node=2).leave()
+        self.lasting(present=True, node="n3").leave()
         self.assertEqual(watcher.payloads(), [])
         return [found.reason for found in last]
 

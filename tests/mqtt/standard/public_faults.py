@@ -6,13 +6,14 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-import mqtt_packets as p
-from mqtt_client import PATIENCE_S, Client
 from mqtt_nodes import CLOSED, Case
+
+from testkit import mqtt_packets as p
+from testkit.mqtt_client import PATIENCE_S, Client
 
 
 class PublicFaults(Case):
-    def after_death(self, client_id: str, node: int, **options: Any) -> Client:
+    def after_death(self, client_id: str, node: str, **options: Any) -> Client:
         """A connection, once the survivors have a leader."""
         deadline = time.monotonic() + PATIENCE_S
         while (answer := (client := self.open(node)).connect(client_id, **options)).reason in (0x88, 0x89):
@@ -25,9 +26,9 @@ class PublicFaults(Case):
         """In the node's processor time, which depends little on the load of the machine."""
 
         def cost_s() -> float:
-            begin = self.nodes.processor_s()
+            begin = self.nodes.cpu_seconds()
             work()
-            return self.nodes.processor_s() - begin
+            return self.nodes.cpu_seconds() - begin
 
         before_s = cost_s()
         burden()
@@ -82,8 +83,8 @@ class PublicFaults(Case):
         sender = self.client()
         for level in "abc":
             sender.publish(f"{self.topic}/{level}/state", level, retain=True)
-        self.nodes.kill(0)
-        for node, levels in ((1, "#"), (2, "+/state")):
+        self.nodes.kill("n1")
+        for node, levels in (("n2", "#"), ("n3", "+/state")):
             client = self.after_death("", node)
             client.subscribe(f"{self.topic}/{levels}")
             self.assertCountEqual(client.payloads(), "abc")
@@ -133,10 +134,10 @@ class PublicFaults(Case):
         """eclipse-mosquitto/mosquitto#2662, emqx/emqx#11865, vernemq/vernemq#751"""
         self.use_own_nodes(3)
         share = f"$share/g/{self.topic}"
-        self.subscriber(share, 1, node=1, session_expiry=300).leave()
-        self.subscriber(share, 1, node=0, session_expiry=300, will=p.will(self.name))
-        member, watcher = self.subscriber(share, 1, node=2), self.subscriber(self.name, node=1)
-        self.nodes.kill(0)
+        self.subscriber(share, 1, node="n2", session_expiry=300).leave()
+        self.subscriber(share, 1, node="n1", session_expiry=300, will=p.will(self.name))
+        member, watcher = self.subscriber(share, 1, node="n3"), self.subscriber(self.name, node="n2")
+        self.nodes.kill("n1")
         # The will says that the cluster has noticed.
         watcher.socket.settimeout(60)
         watcher.message()
@@ -172,9 +173,9 @@ class PublicFaults(Case):
         for number in range(50):
             sender.publish(self.topic, str(number))
         in_flight = [client.message().packet_id for _ in range(10)]
-        self.nodes.kill(0)
-        self.after_death("", 1).publish(self.topic, "50")
-        client = self.after_death(self.name, 2, clean=False, session_expiry=300)
+        self.nodes.kill("n1")
+        self.after_death("", "n2").publish(self.topic, "50")
+        client = self.after_death(self.name, "n3", clean=False, session_expiry=300)
         found = client.drain()
         self.assertEqual([int(it.payload) for it in found], list(range(51)))
         self.assertEqual([(it.packet_id, it.dup) for it in found[:10]], [(it, True) for it in in_flight])
@@ -186,7 +187,7 @@ class PublicFaults(Case):
         for name, payload in sent.items():
             sender.send(p.publish(name, payload, retain=True), p.publish(self.name, b"\xff" * len(payload)))
         sender.drain()
-        for node in range(3):
+        for node in self.nodes.names:
             found = self.subscriber(f"{self.topic}/+", node=node).drain()
             self.assertTrue({it.topic: it.payload for it in found} == sent, node)
 
