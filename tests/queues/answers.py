@@ -90,8 +90,8 @@ async def secrets_rotate(cluster: AppCluster, client: quorate.Client) -> None:
 
 async def https_needs_the_right_ca(cluster: AppCluster, client: quorate.Client) -> None:
     for arguments in (
-        "-keyout ca.key -out ca.pem -subj /CN=company",
-        "-keyout hook.key -out hook.pem -subj /CN=hook -CA ca.pem -CAkey ca.key"
+        "-keyout company.key -out company.pem -subj /CN=company",
+        "-keyout hook.key -out hook.pem -subj /CN=hook -CA company.pem -CAkey company.key"
         " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
     ):
         cluster.run(
@@ -104,7 +104,7 @@ async def https_needs_the_right_ca(cluster: AppCluster, client: quorate.Client) 
         await client.publish("private/a", "value")
         await until("the node has refused the certificate", lambda: receiver.failed_handshakes)
         assert not receiver.requests
-        receiver.write_files("private", ca="../../ca.pem")
+        receiver.write_files("private", ca="../../company.pem")
         await receiver.await_requests(1)
         await queue.expect_all_done(1)
 
