@@ -1,0 +1,100 @@
+// Faults that add, remove and replace members.
+
+package main
+
+import (
+	"math/rand/v2"
+	"os"
+	"slices"
+)
+
+// disturbed runs a change of the membership. Half of the changes lose their leader, or all power, at some point.
+func disturbed(change func()) {
+	done := make(chan struct{})
+	go func() { change(); close(done) }()
+	if pause(0, 0.6); rand.IntN(2) == 0 {
+		switch all := leaderFirst(); rand.IntN(3) {
+		case 0:
+			outage(all[0])
+		case 1:
+			outage(all...)
+		default:
+			partition(all, true, true)
+		}
+	}
+	<-done
+}
+
+func membership(n *node) (role string, isKnown bool) {
+	found := status()
+	for _, it := range found.Nodes {
+		if it.Name == n.name {
+			role = it.Membership
+		}
+	}
+	return role, found.Leader != ""
+}
+
+func awaitVoter(n *node) {
+	if !within(patience, func() bool { role, _ := membership(n); return role == "voter" }) {
+		wrong("%s is no voter after %v", n.name, patience)
+	}
+}
+
+func add() {
+	at := slices.IndexFunc(nodes, func(n *node) bool { return !n.isMember.Load() })
+	if at < 0 {
+		return
+	}
+	n := nodes[at]
+	os.RemoveAll(in(n.name + ".data"))
+	n.configure(0, nodes)
+	n.start()
+	n.isMember.Store(true)
+	disturbed(func() { awaitVoter(n) })
+}
+
+func remove() {
+	if len(members()) == 3 {
+		add()
+	}
+	n := leaderFirst()[rand.IntN(2)]
+	n.mayEnd.Store(true)
+	n.isMember.Store(false)
+	disturbed(func() {
+		if !within(patience, func() bool {
+			if _, err := cli("cluster", "remove", n.name); err != nil {
+				say("%.200q", err)
+			}
+			role, isKnown := membership(n)
+			return isKnown && role == ""
+		}) {
+			wrong("%s is still a member after %v", n.name, patience)
+		}
+	})
+	cutPower(n)
+}
+
+func replace() {
+	n := leaderFirst()[rand.IntN(2)]
+	// While a voter is gone, one torn log stops the cluster (see README.md).
+	tearsNothing.Store(!*tearsAlways)
+	defer tearsNothing.Store(false)
+	cutPower(n)
+	os.RemoveAll(in(n.name + ".data"))
+	n.configure(0, nodes)
+	n.start()
+	disturbed(func() {
+		if !within(patience, func() bool {
+			_, err := cli("cluster", "replace", n.name)
+			if err != nil {
+				say("%.200q", err)
+			}
+			// A fault can take the answer from a command that has succeeded.
+			return err == nil || n.isReady()
+		}) {
+			wrong("%s is not replaced after %v", n.name, patience)
+		}
+		awaitVoter(n)
+	})
+}

@@ -1,0 +1,52 @@
+// The run's clock, waits, and loops that run beside each other.
+
+package main
+
+import (
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// How long the cluster may take to do what it must do once no fault prevents it.
+const patience = 40 * time.Second
+
+var began = time.Now()
+
+func now() time.Duration { return time.Since(began) }
+
+// within repeats a check until it holds, and returns false if the limit passes first.
+func within(limit time.Duration, check func() bool) bool {
+	for end := now() + limit; !check(); time.Sleep(100 * time.Millisecond) {
+		if now() > end {
+			return false
+		}
+	}
+	return true
+}
+
+// pause waits for a random number of seconds within a range.
+func pause(least, most float64) {
+	time.Sleep(time.Duration((least + rand.Float64()*(most-least)) * float64(time.Second)))
+}
+
+// A load is a group of loops that end together.
+type load struct {
+	loops sync.WaitGroup
+	ended atomic.Bool
+}
+
+func (l *load) repeat(pause time.Duration, step func(round int)) {
+	l.loops.Go(func() {
+		for round := 1; !l.ended.Load(); round++ {
+			step(round)
+			time.Sleep(rand.N(2 * pause))
+		}
+	})
+}
+
+func (l *load) end() {
+	l.ended.Store(true)
+	l.loops.Wait()
+}
