@@ -90,11 +90,12 @@ func writeBallast(round, size int) {
 	ask("PUT", fmt.Sprint("topics/ballast/", round%4), fmt.Sprintf(`"%d%s"`, rand.Int(), strings.Repeat("x", size)))
 }
 
-// injectFaults chooses faults in a random order, in which each kind comes once before any comes again.
+// injectFaults chooses faults in a random order, in which each kind comes once before any comes again. It completes
+// the first round even on a machine that is too slow to do so in time.
 func injectFaults(names []string, until time.Duration) {
-	for {
+	for round := 1; ; round++ {
 		for _, at := range rand.Perm(len(names)) {
-			if now() > until {
+			if round > 1 && now() > until {
 				return
 			}
 			say("%s, with %d members", names[at], len(members()))

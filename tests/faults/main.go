@@ -16,7 +16,7 @@ import (
 var (
 	program, shim, folder string
 
-	seconds        = flag.Int("seconds", 140, "for how many seconds faults begin")
+	seconds        = flag.Int("seconds", 140, "for how many seconds faults begin; each kind comes at least once")
 	chosenFaults   = flag.String("faults", strings.Join(slices.Sorted(maps.Keys(faults)), ",")+",clock", "the kinds of faults")
 	firstPort      = flag.Int("port", 31000, "the first of 50 ports on loopback")
 	keepsFolder    = flag.Bool("keep", false, "keep the nodes' data and logs even if the run is right")
@@ -26,7 +26,7 @@ var (
 )
 
 // A run that lasts this much longer than its faults is taken to hang.
-const overtime = 10 * time.Minute
+const overtime = 15 * time.Minute
 
 func main() {
 	if len(os.Args) < 3 {
