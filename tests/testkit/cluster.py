@@ -14,6 +14,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import tomllib
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
@@ -152,7 +153,15 @@ class Cluster:
     def configure(self, *names: str, **settings: str) -> None:
         """Overrides settings from the next start on. They are named as in variables, such as `web_plain`."""
         for name in names or self.names:
-            self.variables[name] |= {f"QUORATE_{key.upper()}": value for key, value in settings.items()}
+            file = self.directory / name / "node.toml"
+            text = file.read_text()
+            for key, value in settings.items():
+                self.variables[name][f"QUORATE_{key.upper()}"] = value
+                # The file would take precedence over the variable.
+                section, _, field = key.partition("_")
+                text = re.sub(rf"(?m)^({key}|{section}\.{field}) = .*\n", "", text)
+                assert field not in tomllib.loads(text).get(section, {}), f"{file} sets {key} in a table"
+            file.write_text(text)
 
     def start(self, *names: str, program: str | Path | None = None, launcher: Sequence[str] = ()) -> None:
         """Does not wait. `launcher` is a command that runs its arguments, such as `prlimit`."""
