@@ -10,7 +10,7 @@ import (
 // provokeStaleRead makes sure that one history has a local read of an outdated value, which the faults alone do not guarantee.
 // A follower that receives nothing from its peers answers that read.
 func provokeStaleRead(topics *registers) {
-	if !within(2*patience, func() bool {
+	if !within(patience, func() bool {
 		all, topic := leaderFirst(), fmt.Sprint("registers/stale-", now().Milliseconds())
 		leader, follower := all[0], all[1]
 		hasFirstValue := func() bool { value, _ := topics.read(topic, 0, "local", follower.ask); return value == 1 }

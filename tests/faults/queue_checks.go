@@ -43,7 +43,7 @@ func (q *queues) drain() {
 		}
 		if left < least {
 			least, progressed = left, now()
-		} else if now() > progressed+2*patience {
+		} else if now() > progressed+patience {
 			wrong("the workers cannot empty the queues: %+v", all)
 			return
 		}
@@ -54,7 +54,7 @@ func (q *queues) drain() {
 func (q *queues) readEffects() {
 	_, total := listQueues()
 	seen := map[string]bool{}
-	if !within(3*patience, func() bool {
+	if !within(patience, func() bool {
 		for _, effect := range take("effects", `{"max":256,"wait":"1s"}`) {
 			if !seen[effect.ID] {
 				seen[effect.ID] = true

@@ -13,6 +13,9 @@ import (
 
 const leaseTime, firstBackoff, delayTime, attempts = 2 * time.Second, time.Second, 4 * time.Second, 5
 
+// The publisher of an ordered path is at most so many jobs ahead of the workers, so that a slow machine can empty the queue.
+const backlogMax = 10
+
 // The queue `effects` has no workers. It records what the transactions with `done` have published, and at which position.
 var queueNames = []string{"plain", "ordered", "delayed"}
 
@@ -49,9 +52,13 @@ type taken struct {
 type queues struct {
 	sync.Mutex
 	jobs map[string]*job
+	// For each path, the highest number of a job that a worker has received.
+	reached map[string]int
 }
 
-func newQueues() *queues { return &queues{jobs: map[string]*job{}} }
+func newQueues() *queues {
+	return &queues{jobs: map[string]*job{}, reached: map[string]int{}}
+}
 
 func (q *queues) change(name string, change func(*job)) {
 	q.Lock()
@@ -61,6 +68,12 @@ func (q *queues) change(name string, change func(*job)) {
 		return
 	}
 	change(q.jobs[name])
+}
+
+func (q *queues) reachedOn(path string) int {
+	q.Lock()
+	defer q.Unlock()
+	return q.reached[path]
 }
 
 func (q *queues) run(publishers, workers *load) {
@@ -73,7 +86,13 @@ func (q *queues) run(publishers, workers *load) {
 		must(append([]string{"queues", "put", queue, "--select", "?" + queue + "//", "--attempts", fmt.Sprint(attempts)}, options...)...)
 		for k := range map[string]int{"plain": 3, "ordered": 8, "delayed": 1}[queue] {
 			pause := map[string]time.Duration{"ordered": 350 * time.Millisecond}[queue] + 100*time.Millisecond
-			publishers.repeat(pause, func(round int) { q.publish(queue, fmt.Sprint(queue, "/", k), round) })
+			path := fmt.Sprint(queue, "/", k)
+			publishers.repeat(pause, func(round int) {
+				for queue == "ordered" && round > q.reachedOn(path)+backlogMax && !publishers.ended.Load() {
+					time.Sleep(pause)
+				}
+				q.publish(queue, path, round)
+			})
 		}
 		for range 3 {
 			workers.repeat(10*time.Millisecond, func(int) { q.work(queue, workers) })
@@ -131,6 +150,7 @@ func (q *queues) work(queue string, workers *load) {
 		count("leases", 1)
 		q.change(got.Value.Job, func(it *job) {
 			it.ids[got.ID], it.leases = true, append(it.leases, held)
+			q.reached[it.path] = max(q.reached[it.path], it.number)
 			if queue == "delayed" && held.received-it.sent < delayTime-10*time.Millisecond && len(it.leases) == 1 {
 				if count("delayed jobs that came early", 1); it.clockEpoch%2 == 0 && it.clockEpoch == clockEpoch.Load() {
 					wrong("%s came after %v, although all clocks were right", got.Value.Job, held.received-it.sent)

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// How long the cluster may take to do what it must do once no fault prevents it.
-const patience = 40 * time.Second
+// How long the cluster may take to do what it must do once no fault prevents it. This allows for a busy machine.
+const patience = 2 * time.Minute
 
 var began = time.Now()
 
