@@ -40,6 +40,7 @@ func main() {
 	go stopAtSignalOr(duration + overtime)
 
 	createCluster()
+	createQueues()
 	var clients, workers load
 	topics, jobs := newRegisters(), newQueues()
 	provokeStaleRead(topics)

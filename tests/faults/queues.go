@@ -76,7 +76,7 @@ func (q *queues) reachedOn(path string) int {
 	return q.reached[path]
 }
 
-func (q *queues) run(publishers, workers *load) {
+func createQueues() {
 	must("queues", "put", "effects", "--select", "?effects//", "--lease", "20s", "--attempts", "100")
 	for _, queue := range queueNames {
 		options := append([]string{"--lease", leaseTime.String()}, map[string][]string{"ordered": {"--ordered"}}[queue]...)
@@ -84,6 +84,11 @@ func (q *queues) run(publishers, workers *load) {
 			options = []string{"--lease", "1s"}
 		}
 		must(append([]string{"queues", "put", queue, "--select", "?" + queue + "//", "--attempts", fmt.Sprint(attempts)}, options...)...)
+	}
+}
+
+func (q *queues) run(publishers, workers *load) {
+	for _, queue := range queueNames {
 		for k := range map[string]int{"plain": 3, "ordered": 8, "delayed": 1}[queue] {
 			pause := map[string]time.Duration{"ordered": 350 * time.Millisecond}[queue] + 100*time.Millisecond
 			path := fmt.Sprint(queue, "/", k)
