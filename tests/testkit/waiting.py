@@ -8,7 +8,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 # The time limit of whatever normally takes a moment. It is long, because the machine may be busy.
-PATIENCE_S = float(os.environ.get("PATIENCE", "60"))
+PATIENCE_S = int(os.environ.get("PATIENCE", "60"))
 
 
 def within(seconds: float, condition: Callable[[], T], pause_s: float = 0.05) -> T | None:
