@@ -43,9 +43,13 @@ def passes(name: str, program: str, port: int) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
-    parser.add_argument("--full", action="store_true", help="instead of the quick checks, send expensive commands and measure memory")
+    parser.add_argument(
+        "--full", action="store_true", help="instead of the quick checks, send expensive commands and measure memory"
+    )
     parser.add_argument("--only", nargs="+", choices=[*CHECKS, *PHASES], help="run only these checks and phases")
-    parser.add_argument("--at-follower", action="store_true", help="run only the memory phases, and let a follower serve them")
+    parser.add_argument(
+        "--at-follower", action="store_true", help="run only the memory phases, and let a follower serve them"
+    )
     parser.add_argument("--port", type=int, default=24000, help="the first port")
     parser.add_argument("--quic", type=Path, default="target/release/quic-crowd", help="the program with QUIC clients")
     options = parser.parse_args()

@@ -26,7 +26,7 @@ class Client(ABC):
         self.cluster, self.name, self.node = cluster, name, node
         self.link = Link(bytes_per_s)
         self.values: deque[bytes] = deque()
-        self.retries = 0
+        self.retries = self.reconnects = 0
 
     @abstractmethod
     async def log_in(self) -> Self: ...

@@ -81,9 +81,11 @@ def passes(cluster: AppCluster, name: str, at_follower: bool, quic_program: str)
     if (now := cluster.leadership()) != (leader, term):
         faults.append(f"the leader and its term have changed from {(leader, term)} to {now}")
     retries = crowd.quic_retries + sum(client.retries for client in crowd.clients)
+    reconnects = [client.reconnects for client in crowd.clients]
     figures = "leader {:.0f}, follower {:.0f}, installing follower {:.0f} MiB".format(*peaks)
     figures += f", serving node with its sockets {with_sockets.result():.0f} MiB"
     summary = f"{name} ({time.monotonic() - start:.0f} s): {figures}; {retries} retries"
+    summary += f", {sum(reconnects)} reconnections, at most {max(reconnects, default=0)} of one client"
     print(f"{'FAILED' if faults else 'ok':6} {summary}", *faults, sep="\n       ", flush=True)
     return not faults
 

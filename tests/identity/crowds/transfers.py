@@ -19,6 +19,10 @@ from crowds.nodes import MIB, AppCluster
 RECEIVERS, UPLOADERS, BROWSERS, BURST_UPLOADERS = 1000, 500, 320, 3000
 # Their sockets need more memory than the node has.
 TCP_BURST_UPLOADERS = 2000
+# The reconnections that a burst may cost one client, and its clients on average.
+BURST_RECONNECTS_MAX, BURST_MEAN_RECONNECTS_MAX = 12, 4
+# The uploads of `together` normally fit, so the node may disconnect only a few of them.
+TOGETHER_RECONNECTS_MAX, TOGETHER_MEAN_RECONNECTS_MAX = 2, 0.1
 SLOW_BYTES_PER_S = 128 * 1024
 TRANSFER_TIMEOUT_S = 180
 # A node closes a QUIC connection that is silent for much longer.
@@ -96,8 +100,14 @@ async def persist(client: Client, path: str, value: bytes) -> None:
             return await client.publish(path, value)
         except (ConnectionError, Refused):
             client.close()
-            client.retries += 1
+            client.reconnects += 1
             await asyncio.sleep(random.uniform(1, 10))
+
+
+def assert_few_reconnects(clients: list[Client], each_max: int, mean_max: float) -> None:
+    counts = [client.reconnects for client in clients]
+    assert max(counts) <= each_max, f"a client has reconnected {max(counts)} times"
+    assert sum(counts) <= mean_max * len(counts), f"{len(counts)} clients have reconnected {sum(counts)} times"
 
 
 async def upload(
@@ -125,6 +135,7 @@ async def burst(protocol: type[Client], crowd: Crowd) -> None:
     for topic in UPLOADS:
         _, stored = crowd.cluster.request("backend", "GET", f"/v1/topics/{topic}", node=crowd.node)
         assert stored == value, f"{topic} has none of the uploads"
+    assert_few_reconnects(crowd.clients, BURST_RECONNECTS_MAX, BURST_MEAN_RECONNECTS_MAX)
 
 
 async def initial(protocol: type[Client], crowd: Crowd) -> None:
@@ -210,6 +221,7 @@ async def together(crowd: Crowd) -> None:
     # A displaced browser notices only if its values have begun, which depends on timing.
     displaced = crowd.cluster.metric("readers_displaced_total", crowd.node) - displaced_before
     assert not displaced, f"{displaced:.0f} readers of unchanged topics were displaced"
+    assert_few_reconnects(uploaders.clients, TOGETHER_RECONNECTS_MAX, TOGETHER_MEAN_RECONNECTS_MAX)
 
 
 async def quic_upload(count: int, bytes_per_s: float, crowd: Crowd) -> None:
