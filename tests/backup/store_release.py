@@ -1,4 +1,4 @@
-"""Checks that need the last release: an upgrade, and the time to restore the objects of one day."""
+"""Checks of a release: the upgrade from the last one, and the time to restore the objects of one day."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from testkit.waiting import wait
 
 OBJECTS, LATENCY, OUTAGE, SPEEDUP = 8_640, 0.04, 60, 8
 PAGE = 1_000
-MAGIC, COMMANDS = b"QUORENTR\x01\x00", 2
+MAGIC, LZ4_MAGIC, COMMANDS = b"QUORENTR\x01\x00", b"\x04\x22\x4d\x18", 2
 ENTRY_HEAD = struct.Struct("<BQBQI")
 
 
@@ -56,10 +56,12 @@ def step(*numbers: int) -> int:
 
 
 def split(path: Path) -> Iterator[tuple[str, bytes]]:
-    """Makes an object of each entry in an uncompressed object, as `docs/reference/backup-format.md` describes it."""
+    """Makes an object of each entry in an object, as `docs/reference/backup-format.md` describes it."""
     content, at = path.read_bytes(), len(MAGIC) + 8
+    if content.startswith(LZ4_MAGIC):
+        content = import_module("lz4.frame").decompress(content)
     if not content.startswith(MAGIC):
-        raise ValueError(f"{path} is compressed or has another version")
+        raise ValueError(f"{path} has another version")
     history = [int(part, 16) for part in path.parent.name.split("-")]
     first, last, time_ms = map(int, path.name.split("-")[:3])
     (chain,) = struct.unpack_from("<Q", content, len(MAGIC))
@@ -111,7 +113,7 @@ class DistantStore:
 
 def one_day(scene: Scene) -> None:
     bucket_url, store = scene.url, scene.use_directory()
-    cluster = scene.start(program=scene.released)
+    cluster = scene.start()
     scene.await_upload()
     scene.write({f"day/{number}": number for number in range(OBJECTS)}, "--window", "1")
     scene.await_upload()
@@ -123,11 +125,11 @@ def one_day(scene: Scene) -> None:
     objects = {snapshot.name: snapshot.read_bytes(), **dict(entries)}
     scene.url = bucket_url
 
-    def measure(what: str, program: str, outage: float = 0) -> float:
+    def measure(what: str, outage: float = 0) -> float:
         scene.proxy.rule = DistantStore(snapshot.parent.name, objects, outage).answer
         scene.proxy.answered.clear()
         began = time.monotonic()
-        found = scene.restore(program=program, timeout=3 * OBJECTS * LATENCY)
+        found = scene.restore(timeout=3 * OBJECTS * LATENCY)
         seconds = time.monotonic() - began
         statuses = [status for _, status in scene.proxy.answered]
         say(f"{what}: {seconds:.1f} s, {len(statuses)} requests, {statuses.count(503)} with status 503")
@@ -135,7 +137,8 @@ def one_day(scene: Scene) -> None:
         scene.equal(f"{what} met status 503", outage > 0, 503 in statuses)
         return seconds
 
-    seconds = measure("this program", scene.program)
-    measure("this program with an outage", scene.program, OUTAGE)
-    ratio = measure("the release", scene.released) / seconds
+    seconds = measure("a distant store")
+    measure("a store with an outage", OUTAGE)
+    # Fetching one object after the other takes at least this long.
+    ratio = OBJECTS * LATENCY / seconds
     scene.equal(f"a speedup of {ratio:.1f} is at least {SPEEDUP}", True, ratio >= SPEEDUP)

@@ -2,7 +2,7 @@
 """The continuous backup with strict, failing and wrong stores.
 
 Moto serves S3 on loopback. A proxy in front of it adds the faults, and the rules of other stores. The checks need `age`
-and Mosquitto's clients, and `--full` also needs the Python package `xxhash`.
+and Mosquitto's clients, and `--full` also needs the Python packages `lz4` and `xxhash`.
 """
 
 from __future__ import annotations
@@ -57,14 +57,14 @@ def main() -> None:
     named = {check.__name__: check for check in ALL}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=absolute, help="a quorate binary with the feature s3")
-    parser.add_argument("--full", action="store_true", help="also the checks with the last release, about 10 minutes")
+    parser.add_argument("--full", action="store_true", help="also an upgrade from the last release, and a long restore")
     parser.add_argument("--released", type=absolute, help="by default, the result of tests/released/last-program")
     parser.add_argument("--only", nargs="+", choices=named, help="run only these checks")
     parser.add_argument("--jobs", type=int, default=3, help="how many checks run at once")
     parser.add_argument("--port", type=int, default=26_000, help=f"the first of {1 + PORTS * len(ALL)} loopback ports")
     options = parser.parse_args()
     checks = [named[name] for name in options.only] if options.only else ALL if options.full else SHORT
-    if not options.released and any(check not in SHORT for check in checks):
+    if not options.released and store_release.upgrade in checks:
         options.released = subprocess.check_output([LAST_PROGRAM], text=True).strip()
     S3Store(options.port)
     with empty_directory(tempfile.mkdtemp(prefix="quorate-stores-")) as scratch:
