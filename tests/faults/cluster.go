@@ -80,8 +80,8 @@ func leaderFirst() []*node {
 // requireReady ends the run unless all members become ready.
 func requireReady(after string) {
 	isNotReady := func(n *node) bool { return !n.isReady() }
-	if !within(patience, func() bool { return !slices.ContainsFunc(members(), isNotReady) }) {
-		wrong("the members are not ready %v after %s", patience, after)
+	if !recovers(func() bool { return !slices.ContainsFunc(members(), isNotReady) }) {
+		wrong("the members are not ready after %s", after)
 		finish()
 	}
 }

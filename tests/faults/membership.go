@@ -36,8 +36,8 @@ func membership(n *node) (role string, isKnown bool) {
 }
 
 func awaitVoter(n *node) {
-	if !within(patience, func() bool { role, _ := membership(n); return role == "voter" }) {
-		wrong("%s is no voter after %v", n.name, patience)
+	if !recovers(func() bool { role, _ := membership(n); return role == "voter" }) {
+		wrong("%s has not become a voter", n.name)
 	}
 }
 
@@ -62,14 +62,14 @@ func remove() {
 	n.mayEnd.Store(true)
 	n.isMember.Store(false)
 	disturbed(func() {
-		if !within(patience, func() bool {
+		if !recovers(func() bool {
 			if _, err := cli("cluster", "remove", n.name); err != nil {
 				say("%.200q", err)
 			}
 			role, isKnown := membership(n)
 			return isKnown && role == ""
 		}) {
-			wrong("%s is still a member after %v", n.name, patience)
+			wrong("%s cannot be removed", n.name)
 		}
 	})
 	cutPower(n)
@@ -85,7 +85,7 @@ func replace() {
 	n.configure(0, nodes)
 	n.start()
 	disturbed(func() {
-		if !within(patience, func() bool {
+		if !recovers(func() bool {
 			_, err := cli("cluster", "replace", n.name)
 			if err != nil {
 				say("%.200q", err)
@@ -93,7 +93,7 @@ func replace() {
 			// A fault can take the answer from a command that has succeeded.
 			return err == nil || n.isReady()
 		}) {
-			wrong("%s is not replaced after %v", n.name, patience)
+			wrong("%s cannot be replaced", n.name)
 		}
 		awaitVoter(n)
 	})
