@@ -112,6 +112,14 @@ func (q *queues) check() {
 	}
 }
 
+// expectedLease is much longer in the control, so that even a slow worker sees the next lease too early.
+func expectedLease() time.Duration {
+	if *areQueuesLoose {
+		return time.Hour
+	}
+	return leaseTime
+}
+
 func (it *job) check(name string) {
 	slices.SortFunc(it.leases, func(a, b *lease) int { return cmp.Compare(a.index, b.index) })
 	count("effects", len(it.effects))
@@ -137,7 +145,7 @@ func (it *job) check(name string) {
 		if !isGivenUp {
 			count("leases that expired", 1)
 		}
-		if former.index == next.index || !isGivenUp && next.received < former.from+leaseTime+firstBackoff-10*time.Millisecond {
+		if former.index == next.index || !isGivenUp && next.received < former.from+expectedLease()+firstBackoff-10*time.Millisecond {
 			wrong("%s was leased again too early: %+v and %+v", name, *former, *next)
 		}
 		if slices.Contains(finishers, former.receipt) {
