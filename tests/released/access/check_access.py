@@ -1,41 +1,15 @@
 """See check.sh."""
 
 import json
-import shutil
 import sys
-import tarfile
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import store
-from kit import Cluster, Json, Tally, empty_directory, kill_all, records, say, without_additions
+from kit import Cluster, Json, Tally, empty_directory, records, say, without_additions
+from recorded import restore, running, unpack
 from users import Users
 
 HERE = Path(__file__).resolve().parent
-
-
-@contextmanager
-def running(cluster: Cluster) -> Iterator[None]:
-    try:
-        cluster.start()
-        cluster.ready()
-        yield
-        cluster.stop()
-    finally:
-        kill_all([cluster])
-
-
-def restore(origin: Cluster, name: str, *arguments: str) -> tuple[Cluster, Json]:
-    """A new node with the certificates and settings of the recorded node, and the output of `quorate restore`."""
-    former, directory = Path(origin.directory), Path(origin.directory).with_name(name)
-    shutil.copytree(former, directory, ignore=shutil.ignore_patterns("n1", "store"))
-    [result] = origin.json("restore", arguments[0], str(directory / "n1"), "--name", "n1", *arguments[1:])
-    for file in (former / "n1").glob("node.*"):
-        shutil.copy(file, directory / "n1")
-    cluster = Cluster(origin.program, str(directory), origin.port, 1)
-    store.freeze(cluster)
-    return cluster, result
 
 
 def everything(tally: Tally, cluster: Cluster, expected: Json) -> None:
@@ -80,10 +54,7 @@ def main(program: str, scratch: str, port: str) -> None:
     tally = Tally()
     with empty_directory(scratch) as directory:
         for path in records(HERE / "expected", "*.json"):
-            with tarfile.open(HERE / f"{path.stem}.tar.gz") as archive:
-                archive.extractall(directory / path.stem)
-            origin = Cluster(str(Path(program).resolve()), str(directory / path.stem / "node"), int(port), 1)
-            origin.rebase()
+            origin = unpack(HERE / f"{path.stem}.tar.gz", "node", program, directory / path.stem, int(port))
             check(tally, origin, json.loads(path.read_text()))
             say(f"users and backups of {path.stem}")
         tally.finish()

@@ -266,15 +266,45 @@ set "BACKEND" template "tenants/{Tenant}" permissions [UPDATE_TOPIC]
     may = ["security", "may", "shop", "UPDATE_TOPIC", "tenants/acme", "--json"]
     run("security may with a property", *may, "--property", "Tenant=acme")
     run("security may not without it", *may)
+    run("security explain-token", "security", "explain-token", "-", "--json", text="not a token")
     run("security block", "security", "revoke", "shop:ann", "--remove", "--json")
     run("security revocations", "security", "revocations", "--json")
     run("security unblock", "security", "unblock", "shop:ann", "--json")
     run("security forget", "security", "unblock", "shop:ann", "--forget", "--json")
 
 
+def queues(run: Commands, cluster: Cluster) -> None:
+    put = ["queues", "put", "mail", "--select", "?mail//"]
+    run("queues put", *put, "--workers", "MAIL", "--lease", "1m", "--ordered", "--max-jobs", "2")
+    run("queues put a webhook without a policy", *put, "--webhook")
+    for number in "12":
+        cluster.run("topics", "set", f"mail/{number}", number, "--add", "int64", "--header", "unit=letters")
+    script = 'echo "$JOB_PATH $JOB_TYPE $JOB_ATTEMPT $JOB_PRINCIPAL $JOB_HEADERS $(cat)"; exit 65'
+    command = [cluster.program, "queues", "work", "mail", "--", "sh", "-c", script]
+    environment = {**os.environ, "QUORATE_PROFILE": cluster.profile}
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as worker:
+        try:
+            wait("two dead jobs", lambda: cluster.json("queues", "list")[0]["dead"] == 2)
+        finally:
+            worker.terminate()
+        run.found["queues work"] = {"prints": worker.communicate(timeout=30)[0], "code": worker.returncode}
+    run("set into a full queue", "topics", "set", "mail/1", "3")
+    run("queues list", "queues", "list", "--json")
+    position = json.loads(run("queues dead", "queues", "dead", "mail", "--json").splitlines()[0])["position"]
+    run("queues drop", "queues", "drop", "mail", position, "--json")
+    run("queues retry", "queues", "retry", "mail", "--all", "--json")
+    run("queues pause", "queues", "pause", "mail")
+    run("queues resume", "queues", "resume", "mail")
+    run("queues remove one with jobs", "queues", "remove", "mail")
+    run("queues remove", "queues", "remove", "mail", "--with-jobs")
+    run("queues dead of none", "queues", "dead", "mail")
+    run("sessions usage", "sessions", "usage", "--json")
+
+
 def backups(run: Commands, cluster: Cluster) -> None:
     run("cluster snapshot", "cluster", "snapshot", "--json")
     run("cluster snapshot of one", "cluster", "snapshot", "--node", "n2", "--json")
+    run("cluster upload-snapshot", "cluster", "upload-snapshot", "--json")
     run("backup download", "backup", "downloaded", "--json")
     run("backup download again", "backup", "downloaded", "--node", "n2")
     run("backups verify a file", "backups", "verify", "downloaded", "--json")
@@ -290,12 +320,14 @@ def backups(run: Commands, cluster: Cluster) -> None:
     position = json.loads(run("backups removals", "backups", "removals", url, "?load//", "--json"))["position"]
     run("state before a removal", "state", url, "?load//", "--before", position, "--json")
     run("restore a position", "restore", url, "earlier", "--name", "n1", "--at", position, "--json")
+    run("restore dry", "restore", url, "unused", "--name", "n1", "--dry-run", "--json")
     run("restore too early", "restore", url, "never", "--name", "n1", "--at", "2020-01-01")
 
 
 def nodes(run: Commands, cluster: Cluster, scratch: str) -> None:
     home = os.path.join(cluster.directory, "n1")
     run("cluster status", "cluster", "status", "--json")
+    run("cluster upgrade-check", "cluster", "upgrade-check", "--json")
     run("cluster transfer", "cluster", "transfer", "n2", "--json")
     run("cluster remove dry", "cluster", "remove", "n3", "--dry-run", "--json")
     run("log inspect", "log", "inspect", home, "--json")
@@ -376,6 +408,7 @@ def main(program: str, scratch: str, port: str) -> None:
         others(run, cluster)
         security(run, cluster)
         identities(run)
+        queues(run, cluster)
         backups(run, cluster)
         nodes(run, cluster, scratch)
         cluster.stop()

@@ -28,12 +28,14 @@ HEADERS = [
     "cache-control",
     "www-authenticate",
     "access-control-allow-origin",
+    "idempotent-replayed",
 ]
 # Programs for the JavaScript client, and the copies that are older than what they use.
 PROGRAMS = {
     "client.mjs": [],
     "history_headers.mjs": ["quorate-504c78ec.mjs"],
     "services.mjs": ["quorate-504c78ec.mjs", "quorate-eed78408.mjs"],
+    "queues_and_series.mjs": ["quorate-504c78ec.mjs", "quorate-eed78408.mjs", "quorate-0017706a.mjs"],
 }
 RULES = """set "ADMINISTRATOR" ticket roles ["USER"]
 limit each branch below "limited" to 1 topics
@@ -183,6 +185,23 @@ def users(ask: Requests) -> None:
     ask("list bytes as text", "GET", "/v1/topics?select=limited/bob/1&values=true&text=true")
 
 
+def jobs(ask: Requests) -> None:
+    def post(name: str, path: str, body: Json, **headers: Any) -> Json:
+        return json.loads(ask(name, "POST", f"/v1/{path}", json.dumps(body), Content_Type="application/json", **headers)[0])
+
+    for name, value in [("message", "ann"), ("message again", "ann"), ("message with a used key", "bob")]:
+        post(name, "topics/mail/welcome", value, Idempotency_Key="signup-91")
+    post("message with an invalid delay", "topics/mail/welcome", "ann", Quorate_Delay="soon")
+    ask("updates with a key", "POST", "/v1/updates", '{"path":"shop/keyed","value":1,"key":"line-1"}\n')
+    [job] = post("take", "queues/mail/take", {"wait": "20s", "max": 8})["jobs"]
+    post("settle", "queues/mail/settle", {"retry": [{"receipt": job["receipt"], "delay": "1ms", "error": "busy"}]})
+    [job] = post("take again", "queues/mail/take", {"wait": "20s"})["jobs"]
+    steps = [{"done": job["receipt"]}, {"publish": "inbox/ann", "value": "Welcome"}]
+    post("transaction that finishes a job", "transactions", {"steps": steps})
+    post("transaction with a stale receipt", "transactions", {"steps": steps})
+    post("take from a missing queue", "queues/none/take", {})
+
+
 def described(document: Json) -> Iterator[str]:
     """What a generated client relies on: requests with their parameters, bodies and answers."""
     for path, item in document["paths"].items():
@@ -236,6 +255,8 @@ def main(program: str, scratch: str, port: str) -> None:
         cluster.run("security", "apply", "-", text=RULES)
         transactions(ask)
         users(ask)
+        cluster.run("queues", "put", "mail", "--select", "?mail//")
+        jobs(ask)
         document = json.loads(ask("openapi", "GET", "/openapi.json", credentials=False)[0])
         ask.found["openapi"]["keys"] = {}
         ask.found["described"] = {"items": sorted(described(document))}
@@ -251,6 +272,7 @@ def main(program: str, scratch: str, port: str) -> None:
         cluster.run("topics", "set", "past/bell", "loud", "--header", "unit=words")
         token = cluster.run("security", "add-token", "admin").strip()
         cluster.run("security", "apply", "-", text='set authentication handlers ["system" "staff"]')
+        cluster.run("queues", "put", "js-mail", "--select", "?js-mail//")
         for client in [served, *sorted(glob.glob(os.path.join(HERE, "quorate-*.mjs")))]:
             for application, too_old in PROGRAMS.items():
                 if os.path.basename(client) not in too_old:

@@ -11,7 +11,7 @@ HERE = Path(__file__).resolve().parent
 PIP = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
 QUIET = {"PIP_ROOT_USER_ACTION": "ignore", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
 # Programs for the client, and the releases that are older than what they use.
-PROGRAMS = {"application.py": [], "services.py": ["eed78408"]}
+PROGRAMS = {"application.py": [], "services.py": ["eed78408"], "queues_and_series.py": ["eed78408", "0017706a"]}
 
 
 def main(program: str, scratch: str, port: str, source: str) -> None:
@@ -28,6 +28,7 @@ def main(program: str, scratch: str, port: str, source: str) -> None:
             cluster.ready()
             token = cluster.run("security", "add-token", "admin").strip()
             cluster.run("security", "apply", "-", text='set authentication handlers ["system" "staff"]')
+            cluster.run("queues", "put", "py-mail", "--select", "?py-mail//")
             runs = [(name, file) for name in clients for file, too_old in PROGRAMS.items() if name not in too_old]
             for name, file in runs:
                 # With -S, no other installed client can take its place.
