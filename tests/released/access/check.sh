@@ -6,4 +6,4 @@
 #   access/check.sh Q SCRATCH PORT     SCRATCH: a missing or empty directory; PORT: 10 free ports from there on
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/check_access.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/check_access.py" "$@"

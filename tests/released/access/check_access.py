@@ -5,9 +5,13 @@ import sys
 from pathlib import Path
 
 import store
-from kit import Cluster, Json, Tally, empty_directory, records, say, without_additions
+from kit import records, without_additions
 from recorded import restore, running, unpack
 from users import Users
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import Tally, empty_directory, say
 
 HERE = Path(__file__).resolve().parent
 

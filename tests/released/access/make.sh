@@ -5,4 +5,4 @@
 #   access/make.sh Q SCRATCH PORT VERSION     SCRATCH: a missing or empty directory; PORT: 10 free ports from there on
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/make_access.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/make_access.py" "$@"

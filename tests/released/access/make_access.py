@@ -9,8 +9,15 @@ from pathlib import Path
 
 import store
 import wire
-from issuer import Issuer
-from kit import Cluster, Json, empty_directory, kill_all, pack, say, wait
+from kit import pack
+from recorded import RecordedCluster
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.issuer import Issuer
+from testkit.provider import serving
+from testkit.reporting import empty_directory, say
+from testkit.waiting import wait
 
 HERE = Path(__file__).resolve().parent
 SMALL = '[log]\nsegment_bytes = "4MiB"\n'
@@ -19,14 +26,9 @@ MOSQUITTO = HERE.parents[1] / "fixtures/mosquitto/hashes.txt"
 BAD_CREDENTIALS, EXPIRED, REVOKED = 402, 408, 409
 
 
-def apply(cluster: Cluster, script: str) -> None:
-    cluster.run("security", "apply", "-", text=script)
-
-
 def branches(cluster: Cluster, root: str) -> None:
     """Templates and quotas. `full` has as many topics as its quota allows, and `heavy` has most of the bytes."""
-    apply(
-        cluster,
+    cluster.apply(
         f"""
 isolate path "{root}"
 set "ADMINISTRATOR" path "{root}" permissions {ALL}
@@ -38,8 +40,7 @@ limit each branch below "{root}/users" to 2 topics 4 KiB
 limit each branch below "{root}/inboxes" to 1 topics
 """,
     )
-    apply(
-        cluster,
+    cluster.apply(
         f'remove "{root}-USER" permissions for template "{root}/former/{{$Subject}}"\n'
         f'remove limit below "{root}/inboxes"',
     )
@@ -50,33 +51,33 @@ limit each branch below "{root}/inboxes" to 1 topics
 
 def issuers(cluster: Cluster, root: str, keys: Path) -> tuple[Issuer, Json]:
     """The issuer whose key is in the rules, and tokens with the code that refuses each, or with None."""
-    app, former = (Issuer(f"https://{root}-{name}.example", keys / f"{root}-{name}.pem") for name in ("app", "former"))
-    port = cluster.port + 8 + "ab".index(root)
-    provider = Issuer(f"http://127.0.0.1:{port}", keys / f"{root}-provider.pem")
+    app, former = (
+        Issuer(f"https://{root}-{name}.example", keys / f"{root}-{name}.pem", kid="1") for name in ("app", "former")
+    )
+    port = cluster.first_port + 8 + "ab".index(root)
+    provider = Issuer(f"http://127.0.0.1:{port}", keys / f"{root}-provider.pem", kid="1")
 
-    def trust(name: str, issuer: Issuer) -> str:
-        return f'trust issuer "{root}-{name}" url "{issuer.url}" audience "quorate" roles ["{root}-USER"]'
-
-    apply(
-        cluster,
+    cluster.apply(
         f"""
-{trust("app", app)} keys {json.dumps(json.dumps(app.keys))}
-{trust("former", former)} keys {json.dumps(json.dumps(former.keys))}
+{app.rule(f"{root}-app", f"{root}-USER")}
+{former.rule(f"{root}-former", f"{root}-USER")}
 map issuer "{root}-app" claim "/groups" value "ops" to roles ["{root}-OPS"]
 map issuer "{root}-app" claim "/groups" value "dev" to roles ["{root}-DEV"]
 map issuer "{root}-app" claim "/tenant" to property "Tenant"
 map issuer "{root}-app" claim "/floor" to property "Floor"
 """,
     )
-    apply(
-        cluster,
+    cluster.apply(
         f'remove issuer "{root}-former"\nunmap issuer "{root}-app" claim "/groups" value "dev"\n'
         f'unmap issuer "{root}-app" property "Floor"',
     )
     fetched = provider.token("ann")
-    with provider.serving(port):
-        apply(cluster, trust("provider", provider))
-        wait("the provider's key", lambda: wire.Session(cluster.web(), {"credentials": {"token": fetched}})).goodbye()
+    with serving(port) as server:
+        server.keys = [provider.public]
+        cluster.apply(f'trust issuer "{root}-provider" url "{provider.url}" audience "quorate" roles ["{root}-USER"]')
+        wait(
+            "the provider's key", lambda: wire.Session(cluster.port("web"), {"credentials": {"token": fetched}})
+        ).goodbye()
     past = int(time.time()) - 3600
     return app, {
         "ann": [app.token("ann", groups=["dev", "ops"], tenant="acme", floor="7"), None],
@@ -113,8 +114,7 @@ def principals(cluster: Cluster, root: str) -> list[str]:
     cluster.run("cert", "client", "pump", "--dir", str(fleet))
     lines = [line.split(":", 1) for line in MOSQUITTO.read_text().splitlines() if not line.startswith("#")]
     hashes = {f"{root}-{name}": text for name, text in lines if name in ("sha512", "pbkdf2")}
-    apply(
-        cluster,
+    cluster.apply(
         f"""
 add principal "{root}-shop" "a password" ["{root}-BACKEND"]
 set "{root}-BACKEND" ticket roles ["{root}-USER"]
@@ -127,7 +127,7 @@ set "{root}-BACKUP" permissions [CREATE_BACKUP]
 """
         + "".join(f'add principal "{name}" hash "{text}"\n' for name, text in hashes.items()),
     )
-    apply(cluster, f'release shared group "{root}-released"')
+    cluster.apply(f'release shared group "{root}-released"')
     cluster.run("security", "revoke", f"{root}-shop:blocked", "--remove")
     return list(hashes)
 
@@ -137,7 +137,7 @@ def shop(cluster: Cluster, root: str) -> list[Json]:
     stock, cart, order = (f"{root}/shop/{name}" for name in ("stock", "cart", "order"))
 
     def transact(*steps: Json, code: int = 0) -> Json:
-        return cluster.json("topics", "transact", "-", text=json.dumps({"steps": steps}), code=code)[0]
+        return cluster.json("topics", "transact", "-", stdin=json.dumps({"steps": steps}), code=code)[0]
 
     first = transact({"set": stock, "value": 12, "type": "int64"}, {"set": cart, "value": 1})["position"]
     second = transact(
@@ -167,8 +167,8 @@ def fill(cluster: Cluster, root: str, keys: Path) -> Json:
 
 def main(program: str, scratch: str, port: str, version: str) -> None:
     with empty_directory(scratch) as directory:
-        cluster = Cluster(str(Path(program).resolve()), str(directory / "node"), int(port), 1, SMALL + store.SETTINGS)
-        cluster.create()
+        cluster = RecordedCluster(str(Path(program).resolve()), str(directory / "node"), int(port), 1)
+        cluster.generate(SMALL + store.SETTINGS)
         try:
             cluster.start()
             cluster.ready()
@@ -182,7 +182,7 @@ def main(program: str, scratch: str, port: str, version: str) -> None:
             store.await_upload(cluster)
             assert cluster.stop() == {"n1": 0}
         finally:
-            kill_all([cluster])
+            cluster.kill()
         (directory / "backup.gz").write_bytes(gzip.compress((directory / "downloaded").read_bytes()))
         for number, point in enumerate(point for facts in roots.values() for point in facts["points"]):
             [restored] = cluster.json("restore", "store", f"../point-{number}", "--name", "n1", *point["options"])

@@ -9,11 +9,17 @@ from functools import partial
 from pathlib import Path
 
 import wire
-from kit import PATIENCE, Cluster, Json, Tally
-from mqtt_wire import V5, Client
+
+from testkit import mqtt_packets
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.mqtt_client import Client
+from testkit.reporting import Tally
+from testkit.waiting import PATIENCE_S
 
 PASSWORD = "a password"
 UNSATISFIED, QUOTA_EXCEEDED, DENIED, BAD_CREDENTIALS = 306, 324, 401, 402
+GRANTED_QOS_1 = 1
 
 
 def refusal(call: Callable[[], object]) -> int | None:
@@ -47,15 +53,10 @@ class Users:
         self.tally.equal(f"{Path(self.cluster.directory).name}, {self.root}: {what}", expected, found)
 
     def session(self, hello: Json) -> wire.Session:
-        return wire.Session(self.cluster.web(), hello, timeout=PATIENCE)
+        return wire.Session(self.cluster.port("web"), hello, timeout=PATIENCE_S)
 
     def login(self, hello: Json) -> int | None:
         return refusal(lambda: self.session(hello).goodbye())
-
-    def profile(self, credentials: str) -> str:
-        path = Path(self.cluster.directory, "user.toml")
-        path.write_text(f'addresses = ["127.0.0.1:{self.cluster.port}"]\nca = "ca.pem"\n{credentials}')
-        return str(path)
 
     def logins(self) -> None:
         for name, (token, code) in self.facts["tokens"].items():
@@ -88,7 +89,7 @@ class Users:
         ann.goodbye()
 
     def quotas(self) -> None:
-        admin, users = self.session(wire.password("admin", self.cluster.admin())), f"{self.root}/users"
+        admin, users = self.session(wire.password("admin", self.cluster.password())), f"{self.root}/users"
         self.equal("a third topic", QUOTA_EXCEEDED, write(admin, f"{users}/full/3"))
         admin.command({"remove_topics": {"selector": f"{users}/full/1"}})
         self.equal("a topic in place of a removed one", None, write(admin, f"{users}/full/3"))
@@ -101,12 +102,12 @@ class Users:
         """The ticket, or the HTTP status that refuses it."""
         login = base64.b64encode(f"{self.root}-shop:{PASSWORD}".encode()).decode()
         request = urllib.request.Request(
-            f"http://127.0.0.1:{self.cluster.web()}/v1/tickets",
+            f"http://127.0.0.1:{self.cluster.port('web')}/v1/tickets",
             json.dumps({"user": user, "roles": [role]}).encode(),
             {"Authorization": f"Basic {login}", "Content-Type": "application/json"},
         )
         try:
-            with urllib.request.urlopen(request, timeout=PATIENCE) as answer:
+            with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
                 return json.load(answer)["ticket"]
         except urllib.error.HTTPError as error:
             return error.code
@@ -121,29 +122,31 @@ class Users:
 
     def device(self) -> None:
         fleet, path = f"{self.root}-fleet", f"{self.root}/users/pump/state"
-        profile = self.profile(f'certificate = "{fleet}/pump.pem"\nkey = "{fleet}/pump.key"\n')
+        profile = self.cluster.write_profile(
+            "user.toml", f'certificate = "{fleet}/pump.pem"\nkey = "{fleet}/pump.key"\n'
+        )
         self.cluster.run("topics", "set", path, "on", "--add", "string", profile=profile)
         self.equal("a device's branch", "on\n", self.cluster.run("topics", "get", path, profile=profile))
 
     def shared_groups(self) -> None:
         for principal, group, expected in [
-            ("worker", "reserved", "granted"),
-            ("shop", "reserved", "0x87"),
-            ("shop", "released", "granted"),
+            ("worker", "reserved", GRANTED_QOS_1),
+            ("shop", "reserved", mqtt_packets.NOT_AUTHORIZED),
+            ("shop", "released", GRANTED_QOS_1),
         ]:
-            client = Client(self.cluster.mqtt("n1"), V5, "", (f"{self.root}-{principal}", PASSWORD))
-            try:
-                client.subscribe(f"$share/{self.root}-{group}/jobs/+", 1)
-                found = "granted"
-            except ConnectionError as error:
-                found = str(error).split()[-1]
-            client.close()
+            client = Client(self.cluster.port("mqtt"))
+            client.log_in(user=f"{self.root}-{principal}", password=PASSWORD)
+            client.send(mqtt_packets.subscribe((f"$share/{self.root}-{group}/jobs/+", 1)))
+            found = client.expect(mqtt_packets.SUBACK).reason
+            client.leave()
             self.equal(f"{principal} joins the {group} group", expected, found)
 
     def backup_job(self) -> None:
         Path(self.cluster.directory, "user.password").write_text(PASSWORD)
         for principal, is_allowed in {"backup": True, "shop": False}.items():
-            profile = self.profile(f'principal = "{self.root}-{principal}"\npassword_file = "user.password"\n')
+            profile = self.cluster.write_profile(
+                "user.toml", f'principal = "{self.root}-{principal}"\npassword_file = "user.password"\n'
+            )
             file = Path(self.cluster.directory, f"{self.root}-{principal}.backup")
             self.cluster.run("backup", str(file), profile=profile, code=None)
             self.equal(f"{principal} downloads a backup", is_allowed, file.exists())
@@ -152,5 +155,5 @@ class Users:
         """The version that a stored transaction has given to a topic is good for exactly one further transaction."""
         version = self.facts["points"][1]["options"][1]
         steps = json.dumps({"steps": [{"set": f"{self.root}/shop/stock", "value": 10, "ifVersion": version}]})
-        results = [self.cluster.json("topics", "transact", "-", text=steps, code=None)[0] for _ in range(2)]
+        results = [self.cluster.json("topics", "transact", "-", stdin=steps, code=None)[0] for _ in range(2)]
         self.equal("a transaction, sent twice", [None, UNSATISFIED], [result.get("code") for result in results])

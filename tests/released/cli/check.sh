@@ -7,4 +7,4 @@
 #   RECORD=1 cli/check.sh Q SCRATCH PORT     adds what is new to flags.txt and shapes.json
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/check_cli.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/check_cli.py" "$@"

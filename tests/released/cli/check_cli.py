@@ -10,7 +10,11 @@ from collections.abc import Iterable
 import flags
 import shapes
 import store
-from kit import Cluster, Json, kill_all, say, wait
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import say
+from testkit.waiting import wait
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 RULES = """add principal "ann" "a password" ["TOPIC_CONTROL"]
@@ -164,7 +168,7 @@ def others(run: Commands, cluster: Cluster) -> None:
         [cluster.program, "topics", "watch", "?never//"],
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
-        env={**os.environ, "QUORATE_PROFILE": cluster.profile},
+        env={**os.environ, "QUORATE_PROFILE": str(cluster.profile)},
     )
     try:
         session = wait(
@@ -208,7 +212,7 @@ def others(run: Commands, cluster: Cluster) -> None:
         [quorate, "request", "serve", "greetings", "--count", "2", "--", "tr", "a-z", "A-Z"],
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
-        env={**os.environ, "QUORATE_PROFILE": cluster.profile},
+        env={**os.environ, "QUORATE_PROFILE": str(cluster.profile)},
     )
     try:
         wait("the handler", lambda: cluster.json("request", "handlers"))
@@ -281,8 +285,10 @@ def queues(run: Commands, cluster: Cluster) -> None:
         cluster.run("topics", "set", f"mail/{number}", number, "--add", "int64", "--header", "unit=letters")
     script = 'echo "$JOB_PATH $JOB_TYPE $JOB_ATTEMPT $JOB_PRINCIPAL $JOB_HEADERS $(cat)"; exit 65'
     command = [cluster.program, "queues", "work", "mail", "--", "sh", "-c", script]
-    environment = {**os.environ, "QUORATE_PROFILE": cluster.profile}
-    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as worker:
+    environment = {**os.environ, "QUORATE_PROFILE": str(cluster.profile)}
+    with subprocess.Popen(
+        command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+    ) as worker:
         try:
             wait("two dead jobs", lambda: cluster.json("queues", "list")[0]["dead"] == 2)
         finally:
@@ -341,7 +347,7 @@ def nodes(run: Commands, cluster: Cluster, scratch: str) -> None:
     run("restore", "restore", os.path.join(scratch, "b"), os.path.join(scratch, "r"), "--name", "n1", "--json")
     run("run in use", "run", "--config", os.path.join(home, "node.toml"))
     run("bundle", "bundle", "bundle.tar.gz", "--json")
-    run("node password", "node", "password", home, text=cluster.admin() + "\n")
+    run("node password", "node", "password", home, text=cluster.password() + "\n")
     run("node password of nobody", "node", "password", home, "--principal", "nobody", text="a password\n")
     run("node reload", "node", "reload", home)
     run("node drain", "node", "drain", home)
@@ -395,8 +401,8 @@ def main(program: str, scratch: str, port: str) -> None:
     os.makedirs(scratch, exist_ok=True)
     found = list(flags.items(program))
     say(f"{len(found)} items of the help")
-    cluster = Cluster(program, os.path.join(scratch, "c"), int(port), 3, store.SETTINGS)
-    cluster.create()
+    cluster = Cluster(program, os.path.join(scratch, "c"), int(port), 3)
+    cluster.create(store.SETTINGS)
     run = Commands(cluster, scratch)
     try:
         cluster.start()
@@ -413,7 +419,7 @@ def main(program: str, scratch: str, port: str) -> None:
         nodes(run, cluster, scratch)
         cluster.stop()
     finally:
-        kill_all([cluster])
+        cluster.kill()
     alone(run, scratch)
     say(f"{len(run.found)} commands")
     paths = [os.path.join(HERE, name) for name in ("flags.txt", "shapes.json")]

@@ -4,8 +4,7 @@
 #
 #   data/check.sh Q SCRATCH PORT [VERSION]     SCRATCH: a missing or empty directory; PORT: 100 free ports from there on
 #
-# ORDER="n3 n1 n2": in which order the nodes start first. OLD=PROGRAM: that release's own program, for an upgrade of one
-# node after the other. KEEP=1: keep SCRATCH. PATIENCE=60: seconds for what has to happen.
+# ORDER="n3 n1 n2": in which order the nodes start first. KEEP=1: keep SCRATCH. PATIENCE=60: seconds for what has to happen.
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/check_data.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/check_data.py" "$@"

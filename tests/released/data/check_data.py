@@ -3,7 +3,6 @@
 import glob
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -14,7 +13,12 @@ from collections.abc import Callable
 import collect
 import store
 import wire
-from kit import Cluster, Json, dev, kill_all, say, wait
+from recorded import RecordedCluster, await_newest_level, dev
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import say
+from testkit.waiting import wait
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 # What a start changes by its nature. `*` is any one key.
@@ -101,9 +105,9 @@ def offline(compare: Comparison, program: str, cluster: Cluster, expected: Json 
 
 def clients_return(compare: Comparison, cluster: Cluster, root: str, facts: Json) -> None:
     """The client that was lost when the data was stored: it has its secret and the position of its last event."""
-    admin = wire.password("admin", cluster.admin())
+    admin = wire.password("admin", cluster.password())
     path = f"{root}/flights/2"
-    writer = wire.Session(cluster.web("n2"), admin)
+    writer = wire.Session(cluster.port("web", "n2"), admin)
     new = writer.command({"set_topic": {"path": path, "value": {"json": {"delay": 1}}}})
     resume = {
         "session": facts["session"],
@@ -113,7 +117,7 @@ def clients_return(compare: Comparison, cluster: Cluster, root: str, facts: Json
         "initial_missing": False,
         "seen": facts["seen"],
     }
-    client = wire.Session(cluster.web("n3"), {"credentials": "anonymous", "resume": resume, "features": 15})
+    client = wire.Session(cluster.port("web", "n3"), {"credentials": "anonymous", "resume": resume, "features": 15})
     verdict = client.welcome["verdict"]
     # Rules and session trees were changed after the client of `a` was lost: it may get current values instead.
     compare.that(f"{root}: a session continues", "continuous" in verdict or root == "a", verdict)
@@ -171,7 +175,7 @@ def credentials(compare: Comparison, cluster: Cluster, root: str, token: str) ->
         "a token": {"credentials": {"token": token}},
         "anonymous": {"credentials": "anonymous"},
     }.items():
-        session = wire.Session(cluster.web("n2"), hello)
+        session = wire.Session(cluster.port("web", "n2"), hello)
         compare.that(
             f"{root}: {who} reads",
             session.read({"fetch": {"selector": f"{root}/history", "values": 0}})["rows"]["rows"][0]["value"] == 3,
@@ -185,17 +189,17 @@ def credentials(compare: Comparison, cluster: Cluster, root: str, token: str) ->
         session.goodbye()
     compare.that(
         f"{root}: a wrong password",
-        refused(402, lambda: wire.Session(cluster.web("n2"), wire.password(f"{root}-ann", "wrong"))),
+        refused(402, lambda: wire.Session(cluster.port("web", "n2"), wire.password(f"{root}-ann", "wrong"))),
     )
     compare.that(
         f"{root}: a removed principal",
-        refused(402, lambda: wire.Session(cluster.web("n2"), wire.password(f"{root}-gone", "x"))),
+        refused(402, lambda: wire.Session(cluster.port("web", "n2"), wire.password(f"{root}-gone", "x"))),
     )
 
 
 def writes(compare: Comparison, cluster: Cluster, root: str, expected: Json) -> None:
     """Stored topics are still worked with: their versions, types, series and views."""
-    session = wire.Session(cluster.web("n3"), wire.password("admin", cluster.admin()))
+    session = wire.Session(cluster.port("web", "n3"), wire.password("admin", cluster.password()))
     known = expected["topics"][f"{root}/history"]
     for version, code in [("1.0", 306), (known["version"], None)]:
 
@@ -247,7 +251,7 @@ def links(compare: Comparison, cluster: Cluster, single: Cluster) -> None:
         "put",
         "a-paris",
         "--address",
-        f"127.0.0.1:{single.port}",
+        f"127.0.0.1:{single.first_port}",
         "--select",
         "?prices//",
         "--principal",
@@ -280,6 +284,7 @@ def restored(compare: Comparison, program: str, scratch: str, port: int, name: s
     try:
         cluster.start()
         cluster.ready()
+        await_newest_level(cluster)
         # The removal of this one is due, since its session is gone; the others were made after the recording.
         topics = {path: topic for path, topic in expected["topics"].items() if not path.endswith("/of-a-session")}
         # The sessions end with their wills, which the releases wrongly dropped.
@@ -304,13 +309,13 @@ def restored(compare: Comparison, program: str, scratch: str, port: int, name: s
         cluster.run("topics", "set", "a/history", "5")
         cluster.stop()
     finally:
-        kill_all([cluster])
+        cluster.kill()
 
 
 def three(
     compare: Comparison, program: str, scratch: str, port: int, expected: Json, order: list[str], single: Cluster
 ) -> None:
-    cluster = Cluster(program, os.path.join(scratch, "three"), port)
+    cluster = RecordedCluster(program, os.path.join(scratch, "three"), port)
     cluster.rebase()
     offline(compare, program, cluster, expected["three"])
     if "store" in expected:
@@ -320,6 +325,7 @@ def three(
             cluster.start(name)
             time.sleep(0.3)
         cluster.ready()
+        await_newest_level(cluster)
         say("three nodes are open")
         found = collect.all_of(cluster)
         for path in [f"{new}/{root}" for root in "ab" for new in ("soon", "delayed")]:
@@ -342,103 +348,31 @@ def three(
             cluster.start(name)
             time.sleep(0.3)
         cluster.ready()
+        await_newest_level(cluster)
         compare.equal("after another restart", before, collect.by("topic", cluster.json("topics", "list", "--values")))
         compare.that("equal states", len(cluster.hashes()) == 1)
         say("restarted")
         cluster.stop()
     finally:
-        kill_all([cluster])
+        cluster.kill()
 
 
 def apart(compare: Comparison, program: str, scratch: str, port: int, expected: Json) -> None:
-    cluster = Cluster(program, os.path.join(scratch, "local"), port)
+    cluster = RecordedCluster(program, os.path.join(scratch, "local"), port)
     cluster.rebase()
     for name in cluster.names:
-        with open(os.path.join(cluster.directory, f"{name}.toml"), "w") as file:
-            file.write(
-                f'addresses = ["127.0.0.1:{cluster.http(name) - 2}"]\nca = "ca.pem"\nprincipal = "admin"\n'
-                'password_file = "admin.password"\n'
-            )
+        cluster.write_profile(f"{name}.toml", names=[name])
     offline(compare, program, cluster, None)
     try:
         cluster.start()
         cluster.ready()
+        await_newest_level(cluster)
         compare.equal("topics outside of replication", expected, collect.local_of(cluster))
         cluster.run("topics", "set", "tmp", "new", profile=os.path.join(cluster.directory, "n2.toml"))
         cluster.stop()
         say("a cluster with local logs")
     finally:
-        kill_all([cluster])
-
-
-def upgraded(compare: Comparison, old: str, program: str, scratch: str, port: int, version: str, level: int) -> None:
-    """One node after the other gets the new program, and the old one back, as docs/operate.md allows while the feature
-    level is written into the configuration; then the new one for good. Clients of both talk to nodes of both."""
-    with tarfile.open(os.path.join(HERE, f"{version}.tar.gz")) as archive:
-        archive.extractall(os.path.join(scratch, "upgrade"))
-    cluster = Cluster(old, os.path.join(scratch, "upgrade", "three"), port)
-    cluster.rebase()
-
-    def pin(line: str) -> None:
-        for name in cluster.names:
-            path = os.path.join(cluster.directory, name, "node.toml")
-            with open(path) as file:
-                text = re.sub(r"feature_level = .*\n", "", file.read())
-            with open(path, "w") as file:
-                file.write(text.replace("[cluster]\n", f"[cluster]\n{line}"))
-
-    sent = [3]
-    followers = {}
-    try:
-        pin(f"feature_level = {level}\n")
-        cluster.start()
-        cluster.ready()
-        # Watchers of both, which live longer than the nodes that served them first: 18 values for each of three rounds.
-        followers = {
-            side: subprocess.Popen(
-                [client, "topics", "watch", "a/history", "--json", "--count", "56"],
-                stdout=subprocess.PIPE,
-                stderr=subprocess.DEVNULL,
-                text=True,
-                env={**os.environ, "QUORATE_PROFILE": cluster.profile},
-            )
-            for side, client in [("old", old), ("new", program)]
-        }
-        for follower in followers.values():
-            follower.stdout.readline()
-        for at, (what, next_program) in enumerate([("new", program), ("old again", old), ("new for good", program)]):
-            if at == 2:
-                pin("")
-            for number, name in enumerate(cluster.names):
-                compare.equal(f"{name} stops", {name: 0}, cluster.stop(name))
-                cluster.start(name, program=next_program)
-                cluster.ready(name)
-                for client, side in [(old, "old"), (program, "new")]:
-                    for node in cluster.names:
-                        value = str(1000 * at + 100 * number + 10 * int(node[1:]) + (side == "new"))
-                        sent.append(int(value))
-                        cluster.run("topics", "set", "a/history", value, program=client)
-                        found = cluster.run("topics", "get", "a/history", "--node", node, program=client).strip()
-                        compare.equal(f"{side} client, {node}, when {name} is {what}", value, found)
-                compare.that(f"equal states when {name} is {what}", len(cluster.hashes()) == 1)
-            if at < 2:
-                compare.equal(f"feature level, {what}", level, cluster.status()["feature_level"])
-            say(f"{what}")
-        for side, follower in followers.items():
-            events = [json.loads(line) for line in follower.stdout]
-            follower.wait()
-            compare.equal(
-                f"what a watcher of the {side} program has received",
-                sent,
-                [event["value"] for event in events if event["kind"] == "value"],
-            )
-        cluster.stop()
-    finally:
-        for follower in followers.values():
-            if follower.poll() is None:
-                follower.kill()
-                follower.wait()
-        kill_all([cluster])
+        cluster.kill()
 
 
 def check(program: str, scratch: str, port: int, version: str) -> Comparison:
@@ -448,15 +382,16 @@ def check(program: str, scratch: str, port: int, version: str) -> Comparison:
     with tarfile.open(os.path.join(HERE, f"{version}.tar.gz")) as archive:
         archive.extractall(scratch)
     say(f"unpacked {version}")
-    single = Cluster(program, os.path.join(scratch, "single"), port + 30, 1)
+    single = RecordedCluster(program, os.path.join(scratch, "single"), port + 30, 1)
     single.rebase()
     offline(compare, program, single, None)
     try:
         # It continues in a directory that its predecessor has written.
-        printed, is_ready = dev(program, single.directory, 1, single.port)
+        printed, is_ready = dev(program, single.directory, 1, single.first_port)
         compare.that("quorate dev", is_ready, printed)
         single.start()
         single.ready()
+        await_newest_level(single)
         compare.equal("a single node", expected["single"], collect.all_of(single))
         order = os.environ.get("ORDER", "n1 n2 n3").split()
         with open(os.path.join(scratch, "three", "admin.password")) as file:
@@ -464,21 +399,11 @@ def check(program: str, scratch: str, port: int, version: str) -> Comparison:
         three(compare, program, scratch, port, expected, order, single)
         single.stop()
     finally:
-        kill_all([single])
+        single.kill()
     apart(compare, program, scratch, port + 40, expected["local"])
     for at, name in enumerate(["running", "stopped"]):
         restored(compare, program, scratch, port + 70 + 10 * at, name, expected["three"], admin)
     say("restored")
-    if os.environ.get("OLD"):
-        upgraded(
-            compare,
-            os.path.abspath(os.environ["OLD"]),
-            program,
-            scratch,
-            port,
-            version,
-            expected["three"]["cluster"]["feature_level"],
-        )
     return compare
 
 

@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from kit import Cluster, Json
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
 
 # A function and its arguments.
 Call = tuple[Callable[..., Json], *tuple[str, ...]]

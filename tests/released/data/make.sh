@@ -5,4 +5,4 @@
 #   data/make.sh Q SCRATCH PORT VERSION     SCRATCH: an empty or missing directory; PORT: 100 free ports from there on
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/make_data.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/make_data.py" "$@"

@@ -12,7 +12,13 @@ import time
 import collect
 import store
 import wire
-from kit import Cluster, Json, kill_all, pack, say, wait
+from kit import pack
+from recorded import RecordedCluster
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import say
+from testkit.waiting import wait
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 DAY = 86_400_000
@@ -142,7 +148,7 @@ def commands(cluster: Cluster, root: str, service: Cluster) -> str:
     ]
     run("topics", "set", f"{root}/removed/1", "x", "--add", "string")
     for code in (0, 1):
-        run("topics", "transact", "-", text=json.dumps({"steps": steps}), code=code)
+        run("topics", "transact", "-", stdin=json.dumps({"steps": steps}), code=code)
     # Time series: of each kind of range, with edits and times.
     for name, kept in [("all", "limit 1000 last 7d"), ("few", "limit 3"), ("recent", "last 1h")]:
         path = f"{root}/series/{name}"
@@ -232,7 +238,7 @@ def commands(cluster: Cluster, root: str, service: Cluster) -> str:
         "put",
         f"{root}-paris",
         "--address",
-        f"127.0.0.1:{service.port}",
+        f"127.0.0.1:{service.first_port}",
         "--select",
         "?prices//",
         "--principal",
@@ -272,7 +278,7 @@ def commands(cluster: Cluster, root: str, service: Cluster) -> str:
         "security",
         "apply",
         "-",
-        text=f'''
+        stdin=f'''
 add principal "{root}-ann" "ann's password" ["TOPIC_CONTROL" "{root}-WRITER"]
 add principal "{root}-bob" "bob's password" ["CLIENT_CONTROL"] locked by "admin"
 add principal "{root}-gone" "x"
@@ -297,10 +303,10 @@ set authentication handlers ["system"]
         "security",
         "apply",
         "-",
-        text=f'remove principal "{root}-gone"\nisolate path "{root}/x"\n'
+        stdin=f'remove principal "{root}-gone"\nisolate path "{root}/x"\n'
         f'deisolate path "{root}/x"\nremove "{root}-WRITER" permissions for path "{root}/flights"\n',
     )
-    run("admin", "password", "--create", "--principal", f"{root}-app", "--role", "CLIENT_CONTROL", text="app\n")
+    run("admin", "password", "--create", "--principal", f"{root}-app", "--role", "CLIENT_CONTROL", stdin="app\n")
     run("admin", "anonymous", "true")
     token = run("security", "add-token", f"{root}-ann", "--days", "3650").strip()
     run("topics", "set", f"{root}/internal/costs", "7", "--add", "int64")
@@ -310,9 +316,9 @@ set authentication handlers ["system"]
 
 def sessions(cluster: Cluster, root: str, token: str) -> Json:
     """Sessions whose clients are lost. What the first one knows is kept: the check continues it."""
-    admin = {**wire.password("admin", cluster.admin()), "reconnect_timeout_ms": DAY, "features": 15}
+    admin = {**wire.password("admin", cluster.password()), "reconnect_timeout_ms": DAY, "features": 15}
     one = wire.Session(
-        cluster.web("n1"),
+        cluster.port("web", "n1"),
         {
             **admin,
             "client": "compat/lost",
@@ -361,7 +367,7 @@ def sessions(cluster: Cluster, root: str, token: str) -> Json:
         }
     )
     two = wire.Session(
-        cluster.web("n2"),
+        cluster.port("web", "n2"),
         {
             **wire.password(f"{root}-ann", "ann's password"),
             "client": "compat/waits",
@@ -371,14 +377,16 @@ def sessions(cluster: Cluster, root: str, token: str) -> Json:
     )
     two.command({"acquire_lock": {"name": f"{root}/jobs/report", "scope": "session", "wait": True}})
     three = wire.Session(
-        cluster.web("n3"), {"credentials": {"token": token}, "client": "compat/token", "reconnect_timeout_ms": DAY}
+        cluster.port("web", "n3"),
+        {"credentials": {"token": token}, "client": "compat/token", "reconnect_timeout_ms": DAY},
     )
     four = wire.Session(
-        cluster.web("n3"), {"credentials": "anonymous", "client": "compat/anonymous", "reconnect_timeout_ms": DAY}
+        cluster.port("web", "n3"),
+        {"credentials": "anonymous", "client": "compat/anonymous", "reconnect_timeout_ms": DAY},
     )
     cluster.run("sessions", "select", f"?{root}/users//", four.welcome["session"], "--scope", "by-others")
     cluster.run("sessions", "set", four.welcome["session"], "--property", "Team=green", "--add-role", "OPERATOR")
-    lost = wire.Session(cluster.web("n1"), {**admin, "client": "compat/will"})
+    lost = wire.Session(cluster.port("web", "n1"), {**admin, "client": "compat/will"})
     lost.command(
         {
             "set_topic": {
@@ -415,7 +423,7 @@ def sessions(cluster: Cluster, root: str, token: str) -> Json:
 
 def load(cluster: Cluster, root: str, bytes_min: int) -> None:
     """Enough log for another segment and a snapshot: long values that can be compressed."""
-    session = wire.Session(cluster.web(), wire.password("admin", cluster.admin()))
+    session = wire.Session(cluster.port("web"), wire.password("admin", cluster.password()))
     for at in range(bytes_min // 500_000 + 1):
         session.command(
             {
@@ -430,9 +438,8 @@ def load(cluster: Cluster, root: str, bytes_min: int) -> None:
     session.goodbye()
 
 
-def three(program: str, scratch: str, port: int, single: Cluster) -> tuple[Cluster, Json]:
-    cluster = Cluster(program, os.path.join(scratch, "three"), port, 3, SMALL + store.SETTINGS)
-    cluster.create()
+def three(cluster: RecordedCluster, single: Cluster) -> Json:
+    cluster.generate(SMALL + store.SETTINGS)
     for name in cluster.names:
         home = os.path.join(cluster.directory, name, "remotes")
         os.makedirs(home)
@@ -445,7 +452,7 @@ def three(program: str, scratch: str, port: int, single: Cluster) -> tuple[Clust
     say("three nodes")
     facts = {}
     for root in "ab":
-        admin = wire.Session(cluster.web(), wire.password("admin", cluster.admin()))
+        admin = wire.Session(cluster.port("web"), wire.password("admin", cluster.password()))
         topics(admin, root)
         admin.goodbye()
         say(f"{root}: topics")
@@ -454,7 +461,7 @@ def three(program: str, scratch: str, port: int, single: Cluster) -> tuple[Clust
         facts[root] = {**sessions(cluster, root, token), "token": token}
         say(f"{root}: sessions")
         try:
-            wire.Session(cluster.web(), wire.password("eve", "a guess"))
+            wire.Session(cluster.port("web"), wire.password("eve", "a guess"))
         except wire.Refused as refused:
             assert refused.code == 402, refused
         if root == "a":
@@ -463,27 +470,16 @@ def three(program: str, scratch: str, port: int, single: Cluster) -> tuple[Clust
             homes = [os.path.join(cluster.directory, name) for name in cluster.names]
             wait("a snapshot on every node", lambda: all(os.listdir(home + "/snapshots") for home in homes))
             say("snapshots")
-    return cluster, facts
+    return facts
 
 
 def local(program: str, scratch: str, port: int) -> Cluster:
-    cluster = Cluster(
-        program,
-        os.path.join(scratch, "local"),
-        port,
-        3,
-        SMALL + '[replication]\ntopics = { exclude = ["tmp", "plant/traces"] }\n',
-    )
-    cluster.create()
+    cluster = RecordedCluster(program, os.path.join(scratch, "local"), port, 3)
+    cluster.generate(SMALL + '[replication]\ntopics = { exclude = ["tmp", "plant/traces"] }\n')
     cluster.start()
     cluster.ready()
     for name in cluster.names:
-        here = os.path.join(cluster.directory, f"{name}.toml")
-        with open(here, "w") as file:
-            file.write(
-                f'addresses = ["127.0.0.1:{cluster.http(name) - 2}"]\nca = "ca.pem"\nprincipal = "admin"\n'
-                'password_file = "admin.password"\n'
-            )
+        here = cluster.write_profile(f"{name}.toml", names=[name])
         for path in ["tmp", f"tmp/{name}", "plant/traces/1"]:
             for value in [f"before at {name}", f"at {name}"]:
                 cluster.run("topics", "set", path, value, "--add", "string", profile=here)
@@ -494,14 +490,14 @@ def local(program: str, scratch: str, port: int) -> Cluster:
     # Only native clients write in the local logs.
     lines = [json.dumps({"topic": "tmp/filler", "value": f"{at}" + "x" * 500_000}) for at in range(25)]
     lines.append('{"topic": "tmp/filler", "value": "short"}')
-    cluster.run("topics", "load", "-", text="\n".join(lines), profile=os.path.join(cluster.directory, "n1.toml"))
+    cluster.run("topics", "load", "-", stdin="\n".join(lines), profile=os.path.join(cluster.directory, "n1.toml"))
     say("a cluster with local logs")
     return cluster
 
 
 def single_node(program: str, scratch: str, port: int) -> Cluster:
-    cluster = Cluster(program, os.path.join(scratch, "single"), port, 1, SMALL)
-    cluster.create()
+    cluster = RecordedCluster(program, os.path.join(scratch, "single"), port, 1)
+    cluster.generate(SMALL)
     cluster.start()
     cluster.ready()
     for path, value in [("prices/gold", '{"bid":1943,"ask":1944}'), ("prices/silver", '{"bid":23,"ask":24}')]:
@@ -519,8 +515,9 @@ def main(program: str, scratch: str, port: int, version: str) -> None:
     try:
         single = single_node(program, scratch, port + 30)
         clusters.append(single)
-        cluster, facts = three(program, scratch, port, single)
+        cluster = RecordedCluster(program, os.path.join(scratch, "three"), port, 3)
         clusters.append(cluster)
+        facts = three(cluster, single)
         apart = local(program, scratch, port + 40)
         clusters.append(apart)
         # What users see now is what they have to see later.
@@ -545,7 +542,8 @@ def main(program: str, scratch: str, port: int, version: str) -> None:
         single.stop(how=signal.SIGKILL)
         say("stopped")
     finally:
-        kill_all(clusters)
+        for started in clusters:
+            started.kill()
     cluster.run("backup", os.path.join(cluster.directory, "n3"), os.path.join(scratch, "stopped.backup"))
     store.freeze(cluster)
     expected["store"] = store.replayed(cluster)

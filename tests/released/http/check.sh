@@ -8,4 +8,4 @@
 #   RECORD=1 http/check.sh Q SCRATCH PORT     stores answers.json and metrics.txt anew
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/check_http.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/check_http.py" "$@"

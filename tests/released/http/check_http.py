@@ -1,7 +1,6 @@
 """See check.sh."""
 
 import base64
-import glob
 import http.client
 import json
 import os
@@ -10,10 +9,15 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import shapes
-from kit import Cluster, Json, kill_all, say
+from kit import records
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import say
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 HEADERS = [
@@ -30,13 +34,7 @@ HEADERS = [
     "access-control-allow-origin",
     "idempotent-replayed",
 ]
-# Programs for the JavaScript client, and the copies that are older than what they use.
-PROGRAMS = {
-    "client.mjs": [],
-    "history_headers.mjs": ["quorate-504c78ec.mjs"],
-    "services.mjs": ["quorate-504c78ec.mjs", "quorate-eed78408.mjs"],
-    "queues_and_series.mjs": ["quorate-504c78ec.mjs", "quorate-eed78408.mjs", "quorate-0017706a.mjs"],
-}
+PROGRAMS = ["client.mjs", "history_headers.mjs", "services.mjs", "queues_and_series.mjs"]
 RULES = """set "ADMINISTRATOR" ticket roles ["USER"]
 limit each branch below "limited" to 1 topics
 """
@@ -187,7 +185,9 @@ def users(ask: Requests) -> None:
 
 def jobs(ask: Requests) -> None:
     def post(name: str, path: str, body: Json, **headers: Any) -> Json:
-        return json.loads(ask(name, "POST", f"/v1/{path}", json.dumps(body), Content_Type="application/json", **headers)[0])
+        return json.loads(
+            ask(name, "POST", f"/v1/{path}", json.dumps(body), Content_Type="application/json", **headers)[0]
+        )
 
     for name, value in [("message", "ann"), ("message again", "ann"), ("message with a used key", "bob")]:
         post(name, "topics/mail/welcome", value, Idempotency_Key="signup-91")
@@ -227,12 +227,12 @@ def javascript(cluster: Cluster, application: str, client: str, token: str) -> t
             "--experimental-websocket",
             os.path.join(HERE, application),
             client,
-            *(f"http://127.0.0.1:{cluster.web(name)}" for name in cluster.names),
+            *(f"http://127.0.0.1:{cluster.port('web', name)}" for name in cluster.names),
         ],
         capture_output=True,
         text=True,
         timeout=120,
-        env={**os.environ, "PASSWORD": cluster.admin(), "TOKEN": token},
+        env={**os.environ, "PASSWORD": cluster.password(), "TOKEN": token},
     )
     if os.environ.get("VERBOSE") or done.returncode:
         print(done.stdout[-3000:], done.stderr[-3000:])
@@ -250,9 +250,9 @@ def main(program: str, scratch: str, port: str) -> None:
     try:
         cluster.start()
         cluster.ready()
-        ask = Requests(cluster.web(), cluster.admin())
+        ask = Requests(cluster.port("web"), cluster.password())
         rest(ask)
-        cluster.run("security", "apply", "-", text=RULES)
+        cluster.run("security", "apply", "-", stdin=RULES)
         transactions(ask)
         users(ask)
         cluster.run("queues", "put", "mail", "--select", "?mail//")
@@ -261,8 +261,8 @@ def main(program: str, scratch: str, port: str) -> None:
         ask.found["openapi"]["keys"] = {}
         ask.found["described"] = {"items": sorted(described(document))}
         for page in ["live", "ready", "safe-to-stop", "status"]:
-            ask(page, "GET", f"/{page}", port=cluster.http("n1"), credentials=False)
-        text, _ = ask("metrics", "GET", "/metrics", port=cluster.http("n1"), credentials=False)
+            ask(page, "GET", f"/{page}", port=cluster.port("http", "n1"), credentials=False)
+        text, _ = ask("metrics", "GET", "/metrics", port=cluster.port("http", "n1"), credentials=False)
         metrics = sorted(set(re.findall(r"^# TYPE (\S+ \S+)", text, re.M)))
         say(f"{len(ask.found)} requests")
         served = os.path.join(scratch, "quorate.mjs")
@@ -271,19 +271,18 @@ def main(program: str, scratch: str, port: str) -> None:
         cluster.run("topics", "set", "past/bell", "quiet", "--add", "string")
         cluster.run("topics", "set", "past/bell", "loud", "--header", "unit=words")
         token = cluster.run("security", "add-token", "admin").strip()
-        cluster.run("security", "apply", "-", text='set authentication handlers ["system" "staff"]')
+        cluster.run("security", "apply", "-", stdin='set authentication handlers ["system" "staff"]')
         cluster.run("queues", "put", "js-mail", "--select", "?js-mail//")
-        for client in [served, *sorted(glob.glob(os.path.join(HERE, "quorate-*.mjs")))]:
-            for application, too_old in PROGRAMS.items():
-                if os.path.basename(client) not in too_old:
-                    works, steps = javascript(cluster, application, client, token)
-                    count += steps
-                    if not works:
-                        differences.append(f"{application} with the JavaScript client {client}")
+        for client in [served, *map(str, records(Path(HERE), "quorate-*.mjs"))]:
+            for application in PROGRAMS:
+                works, steps = javascript(cluster, application, client, token)
+                count += steps
+                if not works:
+                    differences.append(f"{application} with the JavaScript client {client}")
         say("JavaScript")
         cluster.stop()
     finally:
-        kill_all([cluster])
+        cluster.kill()
     paths = [os.path.join(HERE, name) for name in ("answers.json", "metrics.txt")]
     with open(paths[0]) as file:
         expected = json.load(file)

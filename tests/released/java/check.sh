@@ -7,4 +7,4 @@
 #   RECORD=VERSION java/check.sh Q SCRATCH PORT CLIENT     first makes VERSION.jar from CLIENT
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/check_java.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/check_java.py" "$@"

@@ -5,8 +5,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from kit import PATIENCE, Cluster, Tally, empty_directory, records, say
+from kit import records
 from recorded import running
+
+from testkit.cluster import Cluster
+from testkit.reporting import Tally, empty_directory, say
+from testkit.waiting import PATIENCE_S
 
 HERE = Path(__file__).resolve().parent
 # These programs run for seconds, so the optimising compiler of the JVM would only cost time.
@@ -37,15 +41,15 @@ def main(program: str, scratch: str, port: str, source: str) -> None:
         cluster.create()
         with running(cluster):
             token = cluster.run("security", "add-token", "admin").strip()
-            cluster.run("security", "apply", "-", text='set authentication handlers ["system" "staff"]')
+            cluster.run("security", "apply", "-", stdin='set authentication handlers ["system" "staff"]')
             cluster.run("queues", "put", "java-mail", "--select", "?java-mail//")
             for library in [*records(HERE, "*.jar"), current]:
                 class_path = f"{library}:{jars}"
                 classes = compiled([HERE / "Application.java"], class_path, directory / f"with-{library.stem}")
                 done = subprocess.run(
-                    ["java", *QUICK, "-cp", f"{classes}:{class_path}", "Application", str(cluster.web())],
-                    env=os.environ | {"PASSWORD": cluster.admin(), "TOKEN": token},
-                    timeout=2 * PATIENCE,
+                    ["java", *QUICK, "-cp", f"{classes}:{class_path}", "Application", str(cluster.port("web"))],
+                    env=os.environ | {"PASSWORD": cluster.password(), "TOKEN": token},
+                    timeout=2 * PATIENCE_S,
                 )
                 tally.equal(f"exit code of Application.java with the Java client {library.stem}", 0, done.returncode)
                 say(f"Application.java with the Java client {library.stem}")

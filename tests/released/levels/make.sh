@@ -7,4 +7,4 @@
 # SCRATCH is a missing or empty directory, and PORT is the first of 30 free ports.
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-PYTHONPATH="$here/../lib" exec python3 -B "$here/make_levels.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/make_levels.py" "$@"

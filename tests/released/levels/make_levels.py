@@ -8,7 +8,13 @@ import sys
 from pathlib import Path
 
 import store
-from kit import Cluster, Json, empty_directory, kill_all, pack, say, wait
+from kit import pack
+from recorded import RecordedCluster
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import empty_directory, say
+from testkit.waiting import wait
 
 HERE = Path(__file__).resolve().parent
 SMALL = '[log]\nsegment_bytes = "4MiB"\nsnapshot_bytes = "4MiB"\n'
@@ -44,7 +50,7 @@ def topics(cluster: Cluster, root: str) -> None:
     for value in "1223":
         cluster.run("topics", "set", f"{root}/history", value, "--add", "int64")
     cluster.run("topics", "add", f"{root}/history", "string", code=1)
-    for number in "12":
+    for number in (1, 2):
         cluster.run("topics", "set", f"{root}/removed/{number}", "x", "--add", "string")
     cluster.run("topics", "remove", f"?{root}/removed//")
     cluster.run("topics", "set", f"{root}/removed/2", "7", "--add", "int64")
@@ -53,7 +59,7 @@ def topics(cluster: Cluster, root: str) -> None:
 def lost_session(cluster: Cluster, root: str) -> None:
     """A subscriber that is killed, so that the cluster keeps its session."""
     command = [cluster.program, "topics", "watch", f"?{root}/values//"]
-    environment = os.environ | {"QUORATE_PROFILE": cluster.profile}
+    environment = os.environ | {"QUORATE_PROFILE": str(cluster.profile)}
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as watcher:
         has_events = watcher.stdout.readline()
         watcher.kill()
@@ -74,19 +80,17 @@ def snapshots_by_size(cluster: Cluster) -> None:
 def rules_of_level_7(cluster: Cluster, root: str) -> None:
     """A transaction, and a removal that only level 7 refuses."""
     steps = [{"check": f"{root}/history", "ifValue": 3}, {"set": f"{root}/expensive/--", "value": 1}]
-    cluster.run("topics", "transact", "-", text=json.dumps({"steps": steps}))
+    cluster.run("topics", "transact", "-", stdin=json.dumps({"steps": steps}))
     cluster.run("topics", "remove", rf"?{root}/expensive/(?i)[\W_][\W_]", code=1)
     cluster.run("queues", "put", root, "--select", f"?{root}//", code=1)
 
 
 def listed(cluster: Cluster) -> Json:
-    """The first format calls the path of a topic `path`."""
-    found = cluster.json("topics", "list", "?.*//", "--values")
-    return {topic.pop("path", None) or topic["topic"]: topic for topic in found}
+    return {topic["topic"]: topic for topic in cluster.json("topics", "list", "--values")}
 
 
-def first(cluster: Cluster) -> Json:
-    cluster.create()
+def first(cluster: RecordedCluster) -> Json:
+    cluster.generate(SMALL)
     cluster.start()
     cluster.ready()
     for root in "ab":
@@ -100,9 +104,8 @@ def first(cluster: Cluster) -> Json:
     return expected
 
 
-def pinned(cluster: Cluster) -> Json:
-    cluster.extra += store.SETTINGS
-    cluster.create()
+def pinned(cluster: RecordedCluster) -> Json:
+    cluster.generate(SMALL + store.SETTINGS)
     for name in cluster.names:
         file = Path(cluster.directory, name, "node.toml")
         file.write_text(file.read_text().replace("[cluster]\n", f"[cluster]\nfeature_level = {PINNED_LEVEL}\n"))
@@ -129,11 +132,11 @@ def pinned(cluster: Cluster) -> Json:
 
 def main(program: str, scratch: str, port: str, version: str, kind: str) -> None:
     with empty_directory(scratch) as directory:
-        cluster = Cluster(str(Path(program).resolve()), str(directory / "three"), int(port), 3, SMALL)
+        cluster = RecordedCluster(str(Path(program).resolve()), str(directory / "three"), int(port), 3)
         try:
             expected = {"first": first, "pinned": pinned}[kind](cluster)
         finally:
-            kill_all([cluster])
+            cluster.kill()
         (HERE / "expected" / f"{version}.json").write_text(json.dumps(expected, indent=1, sort_keys=True) + "\n")
         pack(str(HERE / f"{version}.tar.gz"), str(directory), ["three"])
         say(f"three nodes at feature level {expected['three']['cluster']['feature_level']}")

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterable, Iterator
 
-from kit import Json
+from testkit.exact_json import Json
 
 # Kinds of values by their places.
 Shape = dict[str, list[str]]

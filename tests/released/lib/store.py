@@ -4,7 +4,9 @@ import json
 import subprocess
 from pathlib import Path
 
-from kit import PATIENCE, Cluster, Json, wait
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.waiting import PATIENCE_S, wait
 
 # The store is a folder beside the directories of the nodes.
 SETTINGS = '[backup]\nurl = "../store"\ninterval = "1s"\nretain = "3650d"\n'
@@ -33,7 +35,7 @@ def freeze(cluster: Cluster) -> None:
 def replayed(cluster: Cluster) -> Json:
     """The result of `backups verify`, which replays the log and compares it with the state hashes of the release."""
     command = [cluster.program, "backups", "verify", path_of(cluster), "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=5 * PATIENCE)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=5 * PATIENCE_S)
     if done.returncode:
         raise SystemExit(f"backups verify ended with exit code {done.returncode}:\n{done.stdout}{done.stderr}")
     return json.loads(done.stdout)

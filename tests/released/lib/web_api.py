@@ -5,7 +5,8 @@ import http.client
 import json
 from dataclasses import dataclass
 
-from kit import PATIENCE, Json
+from testkit.exact_json import Json
+from testkit.waiting import PATIENCE_S
 
 
 @dataclass(frozen=True)
@@ -21,7 +22,7 @@ class WebApi:
         self.login = "Basic " + base64.b64encode(f"{principal}:{password}".encode()).decode()
 
     def send(self, method: str, path: str, body: Json, headers: dict[str, str] | None = None) -> Response:
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE_S)
         try:
             common = {"Authorization": self.login, "Content-Type": "application/json"}
             connection.request(method, f"/v1/{path}", json.dumps(body), common | (headers or {}))

@@ -11,7 +11,7 @@ import struct
 import threading
 from collections.abc import Callable
 
-from kit import Json
+from testkit.exact_json import Json
 
 
 class Refused(Exception):

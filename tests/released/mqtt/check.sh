@@ -5,6 +5,4 @@
 #   mqtt/check.sh Q SCRATCH PORT     SCRATCH: a missing or empty directory; PORT: 30 free ports from there on
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
-# On a loaded machine, a slow node must not count as lost: its clients would be disconnected.
-export QUORATE_CLUSTER_QUORUM_TIMEOUT=30s QUORATE_CLUSTER_NODE_LOST_TIMEOUT=30s
-PYTHONPATH="$here/../lib" exec python3 -B "$here/check_mqtt.py" "$@"
+PYTHONPATH="$here/../lib:$here/../.." exec python3 -B "$here/check_mqtt.py" "$@"

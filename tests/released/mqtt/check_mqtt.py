@@ -1,15 +1,20 @@
 """See check.sh."""
 
 import json
-import os
 import sys
-import tarfile
 import time
 from pathlib import Path
 
 import store
-from kit import Cluster, Json, Tally, empty_directory, kill_all, records, say, without_additions
-from mqtt_wire import V3, V5, Client, message
+from kit import records, without_additions
+from recorded import running, unpack
+from recorded_messages import V3, V5, connect, message, message_of, messages_until, publish, publish_unreleased
+
+from testkit import mqtt_packets
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.mqtt_client import Client
+from testkit.reporting import Tally, empty_directory, say
 
 HERE = Path(__file__).resolve().parent
 
@@ -29,31 +34,31 @@ class Clients:
     def connect(self, version: int, name: str, lasting: bool = False) -> Client:
         """At each node in turn."""
         self.count += 1
-        port = self.cluster.mqtt(self.cluster.names[self.count % 3])
-        return Client(port, version, name, self.expected["login"], lasting)
+        port = self.cluster.port("mqtt", self.cluster.names[self.count % 3])
+        return connect(port, version, name, self.expected["login"], lasting)
 
     def mark_end(self) -> None:
-        self.publisher.publish(message(self.end, "", 1))
+        publish(self.publisher, message(self.end, "", 1))
 
     def sessions(self) -> None:
         clients = {}
         for name, then in self.expected["sessions"].items():
             client = self.connect(then["version"], name, lasting=True)
-            self.tally.equal(f"{name}: Session Present", True, client.is_present)
-            if client.is_present:
+            self.tally.equal(f"{name}: Session Present", True, client.connack.present)
+            if client.connack.present:
                 clients[name] = client
         self.waiting(clients)
         self.continued(clients)
         for client in clients.values():
-            client.close()
+            client.leave()
 
     def waiting(self, clients: dict[str, Client]) -> None:
         self.mark_end()
         shares = {group: [] for group in self.expected["groups"]}
         for name, client in clients.items():
             then = self.expected["sessions"][name]
-            received, released = client.until(self.end)
-            numbers, messages = [number for number, _ in received], [found for _, found in received]
+            received, released = client.acknowledge_until(self.end)
+            numbers, messages = [found.packet_id for found in received], [message_of(found) for found in received]
             self.tally.equal(f"{name}: repeated PUBREL", then["released"], released)
             self.tally.equal(f"{name}: packet identifiers", then["numbers"], numbers[: len(then["numbers"])])
             if "group" in then:
@@ -68,14 +73,17 @@ class Clients:
         for name, client in clients.items():
             then = self.expected["sessions"][name]
             if "unreleased" in then:
-                client.publish(then["unreleased"]["message"], repeats=then["unreleased"]["number"])
+                number = then["unreleased"]["number"]
+                publish_unreleased(client, then["unreleased"]["message"], number, is_repeated=True)
+                client.send(mqtt_packets.ack(mqtt_packets.PUBREL, number))
+                self.tally.equal(f"{name}: PUBCOMP", 0, client.expect(mqtt_packets.PUBCOMP, number).reason)
             if "own" in then:
-                client.publish(then["own"])
+                publish(client, then["own"])
         jobs = [group["next"] for group in self.expected["groups"].values()]
         for job in jobs:
-            self.publisher.publish(job)
+            publish(self.publisher, job)
         self.mark_end()
-        messages = [found for client in clients.values() for _, found in client.until(self.end)[0]]
+        messages = [found for client in clients.values() for found in messages_until(client, self.end)]
         self.tally.equal("new messages of all sessions", by_topic(jobs), by_topic(messages))
 
     def subscriber(self, version: int, topics: str) -> Client:
@@ -86,8 +94,8 @@ class Clients:
 
     def received(self, client: Client) -> list[Json]:
         self.mark_end()
-        messages = [found for _, found in client.until(self.end)[0]]
-        client.close()
+        messages = messages_until(client, self.end)
+        client.leave()
         return by_topic(messages)
 
     def retained(self) -> None:
@@ -101,7 +109,7 @@ class Clients:
         """A clean start ends the stored session, whose will is published before the CONNACK."""
         for name, will in self.expected["wills"].items():
             client = self.subscriber(V5, will["topic"])
-            self.connect(V5, name).close()
+            self.connect(V5, name).leave()
             self.tally.equal(f"{name}: the will", [will], self.received(client))
 
 
@@ -109,25 +117,19 @@ def main(program: str, scratch: str, port: str) -> None:
     tally = Tally()
     with empty_directory(scratch) as directory:
         for path in records(HERE / "expected", "*.json"):
-            with tarfile.open(HERE / f"{path.stem}.tar.gz") as archive:
-                archive.extractall(directory / path.stem)
-            cluster = Cluster(os.path.abspath(program), str(directory / path.stem / "three"), int(port))
-            cluster.rebase()
+            cluster = unpack(HERE / f"{path.stem}.tar.gz", "three", program, directory / path.stem, int(port))
+            # On a loaded machine, a slow node must not count as lost: its clients would be disconnected.
+            cluster.configure(cluster_quorum_timeout="30s", cluster_node_lost_timeout="30s")
             expected = json.loads(path.read_text())
             if then := expected.get("store"):
                 tally.equal("the replayed store", then, without_additions(then, store.replayed(cluster)))
-            try:
-                cluster.start()
-                cluster.ready()
+            with running(cluster):
                 # Some messages expire after a second, and the record may be new.
                 time.sleep(2)
                 clients = Clients(tally, cluster, expected)
                 clients.sessions()
                 clients.retained()
                 clients.wills()
-                cluster.stop()
-            finally:
-                kill_all([cluster])
             say(f"sessions of {path.stem}")
         tally.finish()
 

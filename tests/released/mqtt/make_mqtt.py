@@ -9,8 +9,16 @@ from pathlib import Path
 
 import store
 import wire
-from kit import Cluster, Json, kill_all, pack, say, wait
-from mqtt_wire import PUBREC, V3, V5, Client, message
+from kit import pack
+from recorded import RecordedCluster
+from recorded_messages import V3, V5, connect, message, publish, publish_unreleased
+
+from testkit import mqtt_packets
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.mqtt_client import Client
+from testkit.reporting import say
+from testkit.waiting import wait
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SMALL = '[log]\nsegment_bytes = "4MiB"\nsnapshot_bytes = "4MiB"\nretain_bytes = "16MiB"\n'
@@ -41,12 +49,14 @@ class Record:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.expected: Json = {"login": LOGIN, "end": END, "sessions": {}, "groups": {}, "retained": {}, "wills": {}}
-        self.publishers = {version: Client(cluster.mqtt("n1"), version, "", LOGIN) for version in (V3, V5)}
+        self.publishers = {version: connect(cluster.port("mqtt", "n1"), version, "", LOGIN) for version in (V3, V5)}
 
     def session(self, name: str, version: int, topics: str, options: int, **properties: Json) -> tuple[Client, Json]:
         """A new session, and its entry in the record."""
         sessions = self.expected["sessions"]
-        client = Client(self.cluster.mqtt(self.cluster.names[len(sessions) % 3]), version, name, LOGIN, lasting=True)
+        client = connect(
+            self.cluster.port("mqtt", self.cluster.names[len(sessions) % 3]), version, name, LOGIN, lasting=True
+        )
         client.subscribe(END, 1)
         client.subscribe(topics, options, **properties)
         sessions[name] = {"version": version, "messages": [], "numbers": [], "released": []}
@@ -57,11 +67,11 @@ class Record:
         topics, sessions = f"{root}/absent", []
         for version, options in [(V3, 1), (V3, 2), (V5, 1), (V5, 2 | RETAIN_AS_PUBLISHED)]:
             name = f"{root}-absent-v{version}-qos{options & 3}"
-            sessions.append((*self.session(name, version, f"{topics}/#", options, subscription=300), options))
-        self.publishers[V5].publish(message(f"{topics}/seen", "acknowledged", 1))
+            sessions.append((*self.session(name, version, f"{topics}/#", options, subscription_ids=[300]), options))
+        publish(self.publishers[V5], message(f"{topics}/seen", "acknowledged", 1))
         for client, _, _ in sessions:
-            client.until(f"{topics}/seen")
-            client.close()
+            client.acknowledge_until(f"{topics}/seen")
+            client.leave()
         published = [
             (V3, message(f"{topics}/door", "not kept", 0)),
             (V3, message(f"{topics}/door", "open", 1)),
@@ -73,9 +83,9 @@ class Record:
             (V5, message(f"{topics}/state", "retained", 2, retain=True)),
         ]
         for version, sent in published:
-            self.publishers[version].publish(sent)
-        self.publishers[V5].publish(message(f"{topics}/door", "expired", 1, message_expiry=1))
-        self.publishers[V5].publish(message(f"{root}/elsewhere", "not subscribed", 1))
+            publish(self.publishers[version], sent)
+        publish(self.publishers[V5], message(f"{topics}/door", "expired", 1, message_expiry=1))
+        publish(self.publishers[V5], message(f"{root}/elsewhere", "not subscribed", 1))
         self.cluster.run("topics", "set", f"{topics}/number", "21", "--add", "int64")
         # A value of another protocol counts as a retained message with QoS 2.
         waiting = [sent for _, sent in published if sent["qos"]] + [message(f"{topics}/number", "21", 2, retain=True)]
@@ -83,7 +93,7 @@ class Record:
             {"set": f"{topics}/number", "value": 22},
             {"set": f"{topics}/order", "value": 1, "type": "int64"},
         ]
-        self.cluster.run("topics", "transact", "-", text=json.dumps({"steps": steps}))
+        self.cluster.run("topics", "transact", "-", stdin=json.dumps({"steps": steps}))
         waiting += [message(step["set"], str(step["value"]), 2, retain=True) for step in steps]
         for _, entry, options in sessions:
             entry["messages"] = [delivered(sent, entry["version"], options, subscription=300) for sent in waiting]
@@ -93,38 +103,39 @@ class Record:
         topics = f"{root}/unfinished/v{version}"
         client, entry = self.session(f"{root}-unfinished-v{version}", version, f"{topics}/in", 2)
         listener, heard = self.session(f"{root}-listener-v{version}", version, f"{topics}/out", 2)
-        listener.close()
+        listener.leave()
         own = message(f"{topics}/out", "not released", 2)
-        entry["unreleased"] = {"number": client.publish(own, release=False), "message": own}
+        entry["unreleased"] = {"number": 3, "message": own}
+        publish_unreleased(client, own, entry["unreleased"]["number"])
         heard["messages"] = [own]
-        self.publishers[version].publish(message(f"{topics}/in", "not completed", 2))
-        number, _ = client.receive()
-        client.acknowledge(PUBREC, number)
-        assert client.receive() == (number, None)
+        publish(self.publishers[version], message(f"{topics}/in", "not completed", 2))
+        number = client.message().packet_id
+        client.send(mqtt_packets.ack(mqtt_packets.PUBREC, number))
+        client.expect(mqtt_packets.PUBREL, number)
         entry["released"] = [number]
         for qos in (1, 2):
             sent = message(f"{topics}/in", "not acknowledged", qos)
-            self.publishers[version].publish(sent)
+            publish(self.publishers[version], sent)
             entry["messages"].append(sent)
-            entry["numbers"].append(client.receive()[0])
-        client.close(goodbye=False)
+            entry["numbers"].append(client.message().packet_id)
+        client.drop()
 
     def no_local(self, root: str) -> None:
         client, entry = self.session(f"{root}-no-local", V5, f"{root}/chat", 2 | NO_LOCAL)
         entry["own"] = message(f"{root}/chat", "its own", 2)
-        client.close()
+        client.leave()
         entry["messages"] = [message(f"{root}/chat", "of another client", 2)]
-        self.publishers[V5].publish(entry["messages"][0])
+        publish(self.publishers[V5], entry["messages"][0])
 
     def shared(self, group: str, prefix: str, topics: str) -> None:
         """A group of which no member is connected."""
         for version, qos in [(V3, 1), (V5, 2)]:
             client, entry = self.session(f"{group}-v{version}", version, f"{prefix}/{topics}/+", qos)
             entry["group"] = group
-            client.close()
+            client.leave()
         jobs = [message(f"{topics}/{number}", f"job {number}", 1) for number in range(8)]
         for job in jobs:
-            self.publishers[V5].publish(job)
+            publish(self.publishers[V5], job)
         self.expected["groups"][group] = {"messages": jobs, "next": message(f"{topics}/next", "a new job", 1)}
 
     def retained(self, root: str) -> None:
@@ -135,20 +146,20 @@ class Record:
             (V5, message(f"{topics}/text", "with properties", 2, retain=True, **PROPERTIES)),
             (V5, message(f"{topics}//%/ä", "[1]", 1, retain=True, content_type="application/json")),
         ]
-        self.publishers[V3].publish(message(f"{topics}/bytes", "replaced", 1, retain=True))
+        publish(self.publishers[V3], message(f"{topics}/bytes", "replaced", 1, retain=True))
         for version, sent in kept:
-            self.publishers[version].publish(sent)
+            publish(self.publishers[version], sent)
         for payload in ("removed", ""):
-            self.publishers[V5].publish(message(f"{topics}/removed", payload, 1, retain=True))
-        self.publishers[V5].publish(message(f"{topics}/expired", "expired", 1, retain=True, message_expiry=1))
-        self.publishers[V5].publish(message(f"{topics}/text", "not retained", 1))
+            publish(self.publishers[V5], message(f"{topics}/removed", payload, 1, retain=True))
+        publish(self.publishers[V5], message(f"{topics}/expired", "expired", 1, retain=True, message_expiry=1))
+        publish(self.publishers[V5], message(f"{topics}/text", "not retained", 1))
         self.expected["retained"][f"{topics}/#"] = [sent for _, sent in kept]
 
     def will(self, root: str) -> None:
         """A will that waits for its delay, or for the end of its session."""
         will = message(f"{root}/status", "offline", 1, **PROPERTIES)
         delayed = {**will, "properties": {**PROPERTIES, "will_delay": 86_400}}
-        Client(self.cluster.mqtt("n2"), V5, f"{root}-will", LOGIN, lasting=True, will=delayed).close(goodbye=False)
+        connect(self.cluster.port("mqtt", "n2"), V5, f"{root}-will", LOGIN, lasting=True, will=delayed).drop()
         self.expected["wills"][f"{root}-will"] = will
 
     def fill(self, root: str) -> None:
@@ -164,7 +175,7 @@ class Record:
 
 def snapshots(cluster: Cluster) -> None:
     """Writes long values that can be compressed, and lets every node take a snapshot."""
-    session = wire.Session(cluster.web(), wire.password("admin", cluster.admin()))
+    session = wire.Session(cluster.port("web"), wire.password("admin", cluster.password()))
     filler = {"path": "filler", "specification": {"type": "string", "properties": {}}}
     for at in range(10):
         session.command({"set_topic": {**filler, "value": {"string": f"{at}" + "x" * 500_000}}})
@@ -188,13 +199,13 @@ def purge(cluster: Cluster) -> None:
 
 def main(program: str, scratch: str, port: str, version: str) -> None:
     scratch = os.path.abspath(scratch)
-    cluster = Cluster(os.path.abspath(program), os.path.join(scratch, "three"), int(port), 3, SMALL + store.SETTINGS)
-    cluster.create()
+    cluster = RecordedCluster(os.path.abspath(program), os.path.join(scratch, "three"), int(port), 3)
+    cluster.generate(SMALL + store.SETTINGS)
     try:
         cluster.start()
         cluster.ready()
         store.await_upload(cluster)
-        cluster.run("security", "apply", "-", text=f'add principal "{LOGIN[0]}" "{LOGIN[1]}" ["TOPIC_CONTROL"]')
+        cluster.run("security", "apply", "-", stdin=f'add principal "{LOGIN[0]}" "{LOGIN[1]}" ["TOPIC_CONTROL"]')
         record = Record(cluster)
         record.fill("purged")
         purge(cluster)
@@ -202,14 +213,14 @@ def main(program: str, scratch: str, port: str, version: str) -> None:
         snapshots(cluster)
         record.fill("b")
         for publisher in record.publishers.values():
-            publisher.close()
+            publisher.leave()
         count = len(record.expected["sessions"]) + len(record.expected["wills"])
         wait("all clients have left", lambda: len(cluster.json("sessions", "list", "--disconnected")) == count)
         cluster.hashes()
         store.await_upload(cluster)
         assert set(cluster.stop().values()) == {0}
     finally:
-        kill_all([cluster])
+        cluster.kill()
     store.freeze(cluster)
     record.expected["store"] = store.replayed(cluster)
     with open(os.path.join(HERE, "expected", f"{version}.json"), "w") as file:

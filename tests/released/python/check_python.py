@@ -1,17 +1,21 @@
 """See check.sh."""
 
+import itertools
 import os
 import subprocess
 import sys
 from pathlib import Path
 
-from kit import PATIENCE, Cluster, Tally, empty_directory, kill_all, records, say
+from kit import records
+
+from testkit.cluster import Cluster
+from testkit.reporting import Tally, empty_directory, say
+from testkit.waiting import PATIENCE_S
 
 HERE = Path(__file__).resolve().parent
 PIP = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
 QUIET = {"PIP_ROOT_USER_ACTION": "ignore", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
-# Programs for the client, and the releases that are older than what they use.
-PROGRAMS = {"application.py": [], "services.py": ["eed78408"], "queues_and_series.py": ["eed78408", "0017706a"]}
+PROGRAMS = ["application.py", "services.py", "queues_and_series.py"]
 
 
 def main(program: str, scratch: str, port: str, source: str) -> None:
@@ -27,21 +31,20 @@ def main(program: str, scratch: str, port: str, source: str) -> None:
             cluster.start()
             cluster.ready()
             token = cluster.run("security", "add-token", "admin").strip()
-            cluster.run("security", "apply", "-", text='set authentication handlers ["system" "staff"]')
+            cluster.run("security", "apply", "-", stdin='set authentication handlers ["system" "staff"]')
             cluster.run("queues", "put", "py-mail", "--select", "?py-mail//")
-            runs = [(name, file) for name in clients for file, too_old in PROGRAMS.items() if name not in too_old]
-            for name, file in runs:
+            for name, file in itertools.product(clients, PROGRAMS):
                 # With -S, no other installed client can take its place.
                 done = subprocess.run(
-                    [sys.executable, "-B", "-S", HERE / file, str(cluster.web())],
-                    env={"PYTHONPATH": str(directory / name), "PASSWORD": cluster.admin(), "TOKEN": token},
-                    timeout=2 * PATIENCE,
+                    [sys.executable, "-B", "-S", HERE / file, str(cluster.port("web"))],
+                    env={"PYTHONPATH": str(directory / name), "PASSWORD": cluster.password(), "TOKEN": token},
+                    timeout=2 * PATIENCE_S,
                 )
                 tally.equal(f"exit code of {file} with the Python client {name}", 0, done.returncode)
                 say(f"{file} with the Python client {name}")
             cluster.stop()
         finally:
-            kill_all([cluster])
+            cluster.kill()
         tally.finish()
 
 

@@ -88,7 +88,10 @@ async def queues(client: quorate.Client) -> None:
 
     await client.publish("py-mail/welcome", {"to": "ann"}, headers={"language": "en"})
     job = await take()
-    equal((job.path, job.value, job.headers, job.principal), ("py-mail/welcome", {"to": "ann"}, {"language": "en"}, "admin"))
+    equal(
+        (job.path, job.value, job.headers, job.principal),
+        ("py-mail/welcome", {"to": "ann"}, {"language": "en"}, "admin"),
+    )
     equal((job.type, job.removed, job.attempt, job.lease, job.error), ("json", False, 1, 30, None))
     equal([await job.extend(60), await job.retry("busy", 0.001), await job.done()], [True, True, False])
     again = await take()

@@ -7,9 +7,14 @@ from pathlib import Path
 
 import hook_receiver
 import store
-from kit import Cluster, Json, Tally, empty_directory, records, say, wait, without_additions
+from kit import records, without_additions
 from recorded import restore, running, unpack
 from web_api import WebApi
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import Tally, empty_directory, say
+from testkit.waiting import wait
 
 HERE = Path(__file__).resolve().parent
 KEY_REUSED, QUEUE_FULL = 326, 733
@@ -21,8 +26,8 @@ class Backend:
     def __init__(self, tally: Tally, cluster: Cluster, root: str, expected: Json) -> None:
         self.tally, self.cluster, self.root, self.expected = tally, cluster, root, expected
         self.facts = expected["roots"][root]
-        self.admin = WebApi(cluster.web(), "admin", cluster.admin())
-        self.worker = WebApi(cluster.web(), f"{root}-worker", expected["password"])
+        self.admin = WebApi(cluster.port("web"), "admin", cluster.password())
+        self.worker = WebApi(cluster.port("web"), f"{root}-worker", expected["password"])
 
     def check(self) -> None:
         self.keys()
@@ -76,7 +81,9 @@ class Backend:
         is_due = time.time() * 1000 >= self.facts["due_ms"]
         jobs = self.take("later", wait="20s") if is_due else self.take("later")
         self.equal("the delayed job", [{"value": "due"}] if is_due else [], jobs)
-        self.equal("its queue", {"delayed": int(not is_due), "leased": int(is_due)}, self.listed()[f"{self.root}-later"])
+        self.equal(
+            "its queue", {"delayed": int(not is_due), "leased": int(is_due)}, self.listed()[f"{self.root}-later"]
+        )
 
     def ordered(self) -> None:
         self.equal("jobs behind a leased job of their path", [], self.take("ordered"))
@@ -101,7 +108,9 @@ class Backend:
 
 def check(tally: Tally, origin: Cluster, expected: Json) -> None:
     tally.equal("the replayed store", expected["store"], without_additions(expected["store"], store.replayed(origin)))
-    restored = [restore(origin, name, source)[0] for name, source in [("from-file", "../backup.gz"), ("from-store", "store")]]
+    restored = [
+        restore(origin, name, source)[0] for name, source in [("from-file", "../backup.gz"), ("from-store", "store")]
+    ]
     for cluster in [origin, *restored]:
         hook_receiver.write_files(cluster, [f"{root}-hook" for root in expected["roots"]])
         with running(cluster):

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from kit import Cluster, Json
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
 
 KEY = b"the key of a test webhook"
 PORT_OFFSET = 8
@@ -18,7 +19,7 @@ PORT_OFFSET = 8
 def write_files(cluster: Cluster, queues: list[str]) -> None:
     folder = Path(cluster.directory, "n1", "webhooks")
     folder.mkdir(exist_ok=True)
-    url, secret = f"http://127.0.0.1:{cluster.port + PORT_OFFSET}", base64.b64encode(KEY).decode()
+    url, secret = f"http://127.0.0.1:{cluster.first_port + PORT_OFFSET}", base64.b64encode(KEY).decode()
     for queue in queues:
         file = folder / f"{queue}.toml"
         file.touch(0o600)
@@ -47,7 +48,7 @@ def receiving(cluster: Cluster, status_of: Callable[[Json], int]) -> Iterator[li
         def log_message(self, *_: object) -> None:
             pass
 
-    with ThreadingHTTPServer(("127.0.0.1", cluster.port + PORT_OFFSET), Handler) as server:
+    with ThreadingHTTPServer(("127.0.0.1", cluster.first_port + PORT_OFFSET), Handler) as server:
         threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
         try:
             yield received

@@ -8,8 +8,14 @@ from pathlib import Path
 
 import hook_receiver
 import store
-from kit import Cluster, Json, empty_directory, kill_all, pack, say, wait
+from kit import pack
+from recorded import RecordedCluster
 from web_api import WebApi
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.reporting import empty_directory, say
+from testkit.waiting import wait
 
 HERE = Path(__file__).resolve().parent
 SMALL = '[log]\nsegment_bytes = "4MiB"\n'
@@ -27,9 +33,9 @@ class Queues:
 add principal "{root}-worker" "{PASSWORD}" ["{root}-WORKER"]
 set "{root}-WORKER" path "{root}/result" permissions [READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]
 """
-        cluster.run("security", "apply", "-", text=rules)
-        self.admin = WebApi(cluster.web(), "admin", cluster.admin())
-        self.worker = WebApi(cluster.web(), f"{root}-worker", PASSWORD)
+        cluster.run("security", "apply", "-", stdin=rules)
+        self.admin = WebApi(cluster.port("web"), "admin", cluster.password())
+        self.worker = WebApi(cluster.port("web"), f"{root}-worker", PASSWORD)
 
     def put(self, name: str, *options: str) -> None:
         common = ["--select", f"?{self.root}/{name}//", "--workers", f"{self.root}-WORKER", "--lease", "30d"]
@@ -100,8 +106,8 @@ set "{root}-WORKER" path "{root}/result" permissions [READ_TOPIC UPDATE_TOPIC MO
 
     def other_options(self) -> None:
         self.put("latest", "--latest", "--removals")
-        for path, value in [("kept", "1"), ("kept", "2"), ("removed", "1")]:
-            self.cluster.run("topics", "set", f"{self.root}/latest/{path}", value, "--add", "int64")
+        for path, text in [("kept", "1"), ("kept", "2"), ("removed", "1")]:
+            self.cluster.run("topics", "set", f"{self.root}/latest/{path}", text, "--add", "int64")
         self.cluster.run("topics", "remove", f"{self.root}/latest/removed")
         self.put("lossy", "--max-jobs", "2", "--when-full", "drop-oldest")
         for value in (1, 2, 3):
@@ -158,8 +164,8 @@ set "{root}-WORKER" path "{root}/result" permissions [READ_TOPIC UPDATE_TOPIC MO
 
 def main(program: str, scratch: str, port: str, version: str) -> None:
     with empty_directory(scratch) as directory:
-        cluster = Cluster(str(Path(program).resolve()), str(directory / "node"), int(port), 1, SMALL + store.SETTINGS)
-        cluster.create()
+        cluster = RecordedCluster(str(Path(program).resolve()), str(directory / "node"), int(port), 1)
+        cluster.generate(SMALL + store.SETTINGS)
         try:
             cluster.start()
             cluster.ready()
@@ -173,7 +179,7 @@ def main(program: str, scratch: str, port: str, version: str) -> None:
             store.await_upload(cluster)
             assert cluster.stop() == {"n1": 0}
         finally:
-            kill_all([cluster])
+            cluster.kill()
         store.freeze(cluster)
         (directory / "backup.gz").write_bytes(gzip.compress((directory / "downloaded").read_bytes()))
         for queue in queues.values():

@@ -9,9 +9,11 @@ from pathlib import Path
 import kubernetes_validate
 import yaml
 from chart_values import CHART, check_released_values
-from kit import records, wait
+from kit import records
 from manifests import DOMAIN, PLAIN, Manifests
 from stateful_set import StatefulSet, follow_page
+
+from testkit.waiting import wait
 
 # The oldest that the chart allows, and a recent one.
 KUBERNETES = ["1.26", "1.35"]

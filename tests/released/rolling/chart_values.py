@@ -1,4 +1,4 @@
-"""What each value of the Helm chart does to the manifests. chart.py compares it with what earlier releases did.
+"""What each value of the Helm chart does to the manifests. chart.py compares it with what the last release did.
 
 `chart_values.py VERSION` makes values/VERSION.json from all-values.yaml. Needs helm and PyYAML.
 """
@@ -11,8 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import yaml
-from kit import Json, Tally, records
+from kit import records
 from manifests import DEPLOY
+
+from testkit.exact_json import Json
+from testkit.reporting import Tally
 
 HERE = Path(__file__).resolve().parent
 CHART = DEPLOY / "helm"

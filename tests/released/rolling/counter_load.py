@@ -7,7 +7,7 @@ import threading
 import time
 from pathlib import Path
 
-from kit import PATIENCE, wait
+from testkit.waiting import PATIENCE_S, wait
 
 BATCH, INTERVAL = 10, 0.02
 # Ten minutes: the load of a test that hangs ends by itself.
@@ -55,14 +55,14 @@ class CounterLoad:
     def finish(self) -> str:
         """Ends the clients and checks them; the figures."""
         self.is_over.set()
-        self.feeder.join(PATIENCE)
-        report = json.loads(self.writer.communicate(timeout=PATIENCE)[0].splitlines()[-1])
+        self.feeder.join(PATIENCE_S)
+        report = json.loads(self.writer.communicate(timeout=PATIENCE_S)[0].splitlines()[-1])
         assert self.writer.returncode == 0 and report["acknowledged"] == self.sent, report
         self.await_value(self.sent - 1)
         for path, watcher in self.watchers.items():
             assert watcher.poll() is None, f"{path.stem} has ended"
             watcher.terminate()
-            watcher.wait(PATIENCE)
+            watcher.wait(PATIENCE_S)
             events = [json.loads(line) for line in path.read_text().splitlines()]
             assert {event["kind"] for event in events} <= {"subscribed", "value"}, f"{path.stem} was reset"
             values = [event["value"] for event in events if event["kind"] == "value"]

@@ -10,8 +10,9 @@ import time
 import urllib.request
 from pathlib import Path
 
-from kit import Json
 from manifests import Manifests
+
+from testkit.exact_json import Json
 
 NETWORK = "10.77.0"
 HOSTS_BYTES = 2048

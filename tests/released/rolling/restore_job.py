@@ -10,10 +10,13 @@ import time
 from pathlib import Path
 
 from chart import render, validate
-from kit import PATIENCE, Cluster, say
 from manifests import DEPLOY, Manifests
 from pods import Pod
 from stateful_set import StatefulSet, follow_page
+
+from testkit.cluster import Cluster
+from testkit.reporting import say
+from testkit.waiting import PATIENCE_S
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "backup"))
 from s3_store import S3Store  # noqa: E402
@@ -61,7 +64,9 @@ class Job(Pod):
             for word in self.manifests.container["command"]
         ]
         container = ["unshare", "--pid", "--fork", "--mount-proc", f"--root={self.root}", *self.user]
-        done = subprocess.run([*container, *command], env=environment, capture_output=True, text=True, timeout=PATIENCE)
+        done = subprocess.run(
+            [*container, *command], env=environment, capture_output=True, text=True, timeout=PATIENCE_S
+        )
         assert done.returncode == code and text in done.stderr, done
 
 
@@ -83,8 +88,8 @@ def check_refusals() -> None:
 def back_up(program: Path, scratch: Path, store: S3Store) -> Cluster:
     """Leaves a file and a store with different values, from a cluster with another CA."""
     settings = f'\n[backup]\nurl = "{store.url}"\nname = "production"\n'
-    lost = Cluster(str(program), str(scratch / "lost"), PORT, 1, settings)
-    lost.create()
+    lost = Cluster(str(program), str(scratch / "lost"), PORT, 1)
+    lost.create(settings)
     lost.start()
     lost.ready()
     file = scratch / "saved/monday.backup"
@@ -94,7 +99,7 @@ def back_up(program: Path, scratch: Path, store: S3Store) -> Cluster:
     file.chmod(0o644)
     lost.run("topics", "set", "greeting", "store")
     assert lost.stop() == {"n1": 0}
-    (scratch / "secret/admin.password").write_text(lost.admin())
+    (scratch / "secret/admin.password").write_text(lost.password())
     return lost
 
 

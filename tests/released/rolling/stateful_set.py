@@ -12,9 +12,11 @@ import urllib.request
 from pathlib import Path
 
 from counter_load import CounterLoad
-from kit import say, wait
 from manifests import DEPLOY, DOMAIN, PLAIN, Manifests
 from pods import Network, Pod
+
+from testkit.reporting import say
+from testkit.waiting import wait
 
 # How long names lead to former addresses.
 STALE_SECONDS = 2

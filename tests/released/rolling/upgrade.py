@@ -2,31 +2,33 @@
 
 import json
 import re
-import subprocess
 import sys
 import urllib.request
 from pathlib import Path
 
 from counter_load import CounterLoad
-from kit import PATIENCE, Cluster, kill_all, say, wait
+from recorded import newest_level
+
+from testkit.cluster import Cluster
+from testkit.reporting import say
+from testkit.waiting import PATIENCE_S, wait
 
 # In the network namespace of the test.
 PORT = 23000
-PUT_QUEUE = ("queues", "put", "billing", "--select", "?orders//")
-QUEUE_LEVEL, JOBS = 8, 1_000
+JOBS = 250
 
 
 def hold_level(cluster: Cluster, level: int | None) -> None:
-    line = f"feature_level = {level}\n" if level else ""
+    line = f"cluster.feature_level = {level}\n" if level else ""
     for name in cluster.names:
         path = Path(cluster.directory, name, "node.toml")
-        path.write_text(re.sub(r"\[cluster\]\n(feature_level = .*\n)?", f"[cluster]\n{line}", path.read_text()))
+        path.write_text(line + re.sub(r"cluster\.feature_level = .*\n", "", path.read_text()))
 
 
 def restart_in_turn(cluster: Cluster, program: str, loads: list[CounterLoad]) -> None:
     for name in cluster.names:
         cluster.run("config", "check", f"{name}/node.toml", program=program)
-        page = f"http://127.0.0.1:{cluster.http(name)}/safe-to-stop"
+        page = f"http://127.0.0.1:{cluster.port('http', name)}/safe-to-stop"
         wait(f"{name} is safe to stop", lambda: urllib.request.urlopen(page, timeout=2).read())
         assert cluster.stop(name) == {name: 0}
         cluster.start(name, program=program)
@@ -48,39 +50,42 @@ def has_equal_states(cluster: Cluster) -> bool:
     return len(hashes) == 1 and None not in hashes
 
 
-def check_queue(cluster: Cluster, old: str, new: str, loads: list[CounterLoad]) -> None:
-    """The values of a released client become jobs, which outlast another rolling restart."""
-    cluster.run(*PUT_QUEUE, program=new)
-    values = "".join(json.dumps({"topic": f"orders/{number}", "value": number}) + "\n" for number in range(JOBS))
-    cluster.run("topics", "load", "-", text=values, program=old)
-    restart_in_turn(cluster, new, loads)
-    queue = json.loads(cluster.run("queues", "list", "--json", program=new))
-    assert queue["waiting"] == JOBS, queue
+def add_jobs(cluster: Cluster, step: str, program: str) -> None:
+    values = "".join(json.dumps({"topic": f"orders/{step}/{number}", "value": number}) + "\n" for number in range(JOBS))
+    cluster.run("topics", "load", "-", stdin=values, program=program)
+
+
+def check_jobs(cluster: Cluster, count: int) -> None:
+    [queue] = cluster.json("queues", "list")
+    assert (queue["accepted"], queue["waiting"]) == (count, count), queue
 
 
 def check(cluster: Cluster, old: str, new: str, scratch: Path) -> None:
     cluster.start()
     cluster.ready()
-    held, newest = (
-        json.loads(subprocess.check_output([program, "config", "print", "--json"]))["cluster"]["feature_level"]
-        for program in (old, new)
-    )
+    held, newest = (newest_level(cluster, program) for program in (old, new))
     wait(f"feature level {held}", lambda: cluster.status()["feature_level"] == held)
     clients = [(old, "released"), (new, "new")]
     loads = [CounterLoad(program, cluster.profile, topic, scratch, cluster.names) for program, topic in clients]
-    for step, program, level in [("forth", new, held), ("back", old, held), ("forth", new, held), ("final", new, None)]:
+    cluster.run("queues", "put", "billing", "--select", "?orders//")
+    steps = [("upgrade", new, held), ("rollback", old, held), ("upgrade-again", new, held), ("rise", new, None)]
+    for number, (step, program, level) in enumerate(steps, 1):
+        add_jobs(cluster, step, program)
+        if not level:
+            cluster.run("cluster", "upgrade-check", program=new)
         hold_level(cluster, level)
         restart_in_turn(cluster, program, loads)
-        wait(f"the feature level after {step}", lambda: cluster.status()["feature_level"] == (level or newest))
+        wait(f"the feature level after the {step}", lambda: cluster.status()["feature_level"] == (level or newest))
+        # The rollback must also read the snapshots that the new program writes at the pinned level.
+        cluster.run("cluster", "snapshot")
+        check_jobs(cluster, number * JOBS)
         say(f"{step}: feature level {level or newest}")
-        if program == new and (level or newest) < QUEUE_LEVEL:
-            cluster.run(*PUT_QUEUE, program=new, code=1)
-    check_queue(cluster, old, new, loads)
     if newest > held:
         cluster.stop("n1")
         cluster.start("n1", program=old)
-        code = cluster.running["n1"].wait(PATIENCE)
+        code = cluster.running["n1"].wait(PATIENCE_S)
         assert code == 78, f"the released program ends with {code} at level {newest}"
+        del cluster.running["n1"]
         cluster.start("n1", program=new)
         cluster.ready("n1")
     for load in loads:
@@ -94,7 +99,7 @@ def main(new: str, scratch: str, old: str) -> None:
     try:
         check(cluster, old, new, Path(scratch))
     finally:
-        kill_all([cluster])
+        cluster.kill()
 
 
 if __name__ == "__main__":

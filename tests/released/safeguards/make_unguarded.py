@@ -8,9 +8,14 @@ from pathlib import Path
 
 import store
 import wire
-from issuer import Issuer
-from kit import Cluster, Json, empty_directory, kill_all, pack, say
+from kit import pack
+from recorded import RecordedCluster
 from web_api import WebApi
+
+from testkit.cluster import Cluster
+from testkit.exact_json import Json
+from testkit.issuer import Issuer
+from testkit.reporting import empty_directory, say
 
 HERE = Path(__file__).resolve().parent
 SETTINGS = '[log]\nsegment_bytes = "4MiB"\n[replication]\ntopics = { exclude = ["local"] }\n'
@@ -29,8 +34,8 @@ class Acts:
 
     def __init__(self, cluster: Cluster, issuer: Issuer) -> None:
         self.cluster, self.issuer = cluster, issuer
-        self.apply(f"""
-trust issuer "app" url "{issuer.url}" audience "quorate" roles ["USER"] keys {json.dumps(json.dumps(issuer.keys))}
+        cluster.apply(f"""
+{issuer.rule("app", "USER")}
 set "USER" path "users" permissions {ALL}
 set "USER" path "local" permissions {ALL}
 add principal "shop" "{PASSWORD}" ["BACKEND"]
@@ -41,18 +46,15 @@ set roles for named sessions ["NAMED"]
 """)
         cluster.run("topics", "set", "prices/gold", "1943", "--add", "int64")
 
-    def apply(self, script: str) -> None:
-        self.cluster.run("security", "apply", "-", text=script)
-
     def user(self, **claims: Json) -> wire.Session:
         token = self.issuer.token("ann", **claims)
-        return wire.Session(self.cluster.web(), {"credentials": {"token": token}, "reconnect_timeout_ms": DAY})
+        return wire.Session(self.cluster.port("web"), {"credentials": {"token": token}, "reconnect_timeout_ms": DAY})
 
     def ticket_without_user(self) -> bool:
-        response = WebApi(self.cluster.web(), "shop", PASSWORD).send("POST", "tickets", {})
+        response = WebApi(self.cluster.port("web"), "shop", PASSWORD).send("POST", "tickets", {})
         if response.status == 403:
             return False
-        page = wire.Session(self.cluster.web(), {"credentials": {"ticket": response.body["ticket"]}})
+        page = wire.Session(self.cluster.port("web"), {"credentials": {"ticket": response.body["ticket"]}})
         write(page, "shop/by-ticket")
         page.goodbye()
         return True
@@ -82,9 +84,11 @@ set roles for named sessions ["NAMED"]
         return True
 
     def write_after_removal(self) -> bool:
-        self.apply(f'add principal "former" "{PASSWORD}"')
-        former = wire.Session(self.cluster.web(), wire.password("former", PASSWORD) | {"reconnect_timeout_ms": DAY})
-        self.apply('remove principal "former"')
+        self.cluster.apply(f'add principal "former" "{PASSWORD}"')
+        former = wire.Session(
+            self.cluster.port("web"), wire.password("former", PASSWORD) | {"reconnect_timeout_ms": DAY}
+        )
+        self.cluster.apply('remove principal "former"')
         if not self.cluster.json("sessions", "list", "--filter", "has $PrincipalRemoved"):
             return False
         write(former, "named/after-removal")
@@ -93,11 +97,9 @@ set roles for named sessions ["NAMED"]
 
     def local_owner(self) -> bool:
         """Only native clients write local topics."""
-        folder = Path(self.cluster.directory)
-        (folder / "ann.token").write_text(self.issuer.token("ann"))
-        profile = folder / "ann.toml"
-        profile.write_text(f'addresses = ["127.0.0.1:{self.cluster.port}"]\nca = "ca.pem"\ntoken_file = "ann.token"\n')
-        self.cluster.run("topics", "add", "local/owned", "string", "--owner", "bob", profile=str(profile), code=None)
+        self.cluster.write_secret("ann.token", self.issuer.token("ann"))
+        profile = self.cluster.write_profile("ann.toml", 'token_file = "ann.token"')
+        self.cluster.run("topics", "add", "local/owned", "string", "--owner", "bob", profile=profile, code=None)
         return bool(self.cluster.json("topics", "list", "local/owned"))
 
     def bound_token(self) -> bool:
@@ -123,8 +125,8 @@ set roles for named sessions ["NAMED"]
 
 def main(program: str, scratch: str, port: str, version: str) -> None:
     with empty_directory(scratch) as directory:
-        cluster = Cluster(str(Path(program).resolve()), str(directory / "node"), int(port), 1, SETTINGS + store.SETTINGS)
-        cluster.create()
+        cluster = RecordedCluster(str(Path(program).resolve()), str(directory / "node"), int(port), 1)
+        cluster.generate(SETTINGS + store.SETTINGS)
         try:
             cluster.start()
             cluster.ready()
@@ -132,16 +134,16 @@ def main(program: str, scratch: str, port: str, version: str) -> None:
             acts = Acts(cluster, Issuer("https://app.example", directory / "issuer.pem"))
             cluster.run("cluster", "snapshot")
             for safeguard, act in acts.by_safeguard().items():
-                acts.apply(f"enable safeguard {safeguard}")
+                cluster.apply(f"enable safeguard {safeguard}")
                 assert not act(), f"{safeguard} does not refuse its act"
-                acts.apply(f"disable safeguard {safeguard}")
+                cluster.apply(f"disable safeguard {safeguard}")
                 assert act(), f"the act of {safeguard} fails without it"
             topics = cluster.json("topics", "list", "--values")
             assert len(topics) == 1 + len(acts.by_safeguard()), topics
             store.await_upload(cluster)
             assert cluster.stop() == {"n1": 0}
         finally:
-            kill_all([cluster])
+            cluster.kill()
         store.freeze(cluster)
         expected = {"topics": topics, "store": store.replayed(cluster)}
         (HERE / "expected" / f"{version}.json").write_text(json.dumps(expected, indent=1, sort_keys=True) + "\n")

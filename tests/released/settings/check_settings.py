@@ -8,7 +8,11 @@ import sys
 import urllib.request
 from pathlib import Path
 
-from kit import PATIENCE, Json, Tally, empty_directory, records, wait
+from kit import records
+
+from testkit.exact_json import Json
+from testkit.reporting import Tally, empty_directory
+from testkit.waiting import PATIENCE_S, wait
 
 HERE = Path(__file__).resolve().parent
 MANUAL = HERE.parents[2] / "docs/reference/settings.md"
@@ -32,7 +36,7 @@ class Program:
     def config(self, environment: dict[str, str], *arguments: str) -> subprocess.CompletedProcess[str]:
         command = [self.path, "config", "print", *arguments]
         return subprocess.run(
-            command, env=environment, cwd=self.directory, capture_output=True, text=True, timeout=PATIENCE
+            command, env=environment, cwd=self.directory, capture_output=True, text=True, timeout=PATIENCE_S
         )
 
     def printed(self, environment: dict[str, str], *arguments: str) -> str:
