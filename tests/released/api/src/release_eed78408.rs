@@ -44,12 +44,3 @@ pub async fn additions(client: &Client, profile: &str) -> Result {
     assert!(!details?.is_empty());
     Ok(())
 }
-
-/// The former names of two types.
-#[allow(dead_code, deprecated)]
-fn former_names(
-    reader: quorate::client::Onlooker,
-    error: quorate::client::LookFailed,
-) -> (SessionlessReader, SessionlessReadError) {
-    (reader, error)
-}
