@@ -65,6 +65,8 @@ class RecordedCluster(Cluster):
 
     def rebase(self) -> None:
         super().rebase()
+        # On a loaded machine, a slow node must not count as lost: its clients would be disconnected.
+        self.configure(cluster_quorum_timeout="30s", cluster_node_lost_timeout="30s")
         for name in self.names:
             file = self.directory / name / "node.toml"
             settings = with_whole_log(file.read_text())

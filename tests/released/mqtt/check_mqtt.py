@@ -118,8 +118,6 @@ def main(program: str, scratch: str, port: str) -> None:
     with empty_directory(scratch) as directory:
         for path in records(HERE / "expected", "*.json"):
             cluster = unpack(HERE / f"{path.stem}.tar.gz", "three", program, directory / path.stem, int(port))
-            # On a loaded machine, a slow node must not count as lost: its clients would be disconnected.
-            cluster.configure(cluster_quorum_timeout="30s", cluster_node_lost_timeout="30s")
             expected = json.loads(path.read_text())
             if then := expected.get("store"):
                 tally.equal("the replayed store", then, without_additions(then, store.replayed(cluster)))
