@@ -34,7 +34,7 @@
 //! **Building without the server.** The library requires only the feature `client`:
 //!
 //! ```toml
-//! quorate = { version = "0.1", default-features = false, features = ["client", "json", "profile"] }
+//! quorate = { version = "0.2", default-features = false, features = ["client", "json", "profile"] }
 //! ```
 //!
 //! | feature | adds |
@@ -464,10 +464,3 @@ async fn open(dialer: &Dialer, config: &ClientConfig) -> Result<Accepted, Connec
         tokio::time::sleep(pause).await;
     }
 }
-
-/// The previous name of [`SessionlessReader`].
-#[deprecated(note = "use SessionlessReader")]
-pub type Onlooker = SessionlessReader;
-/// The previous name of [`SessionlessReadError`].
-#[deprecated(note = "use SessionlessReadError")]
-pub type LookFailed = SessionlessReadError;

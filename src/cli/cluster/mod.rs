@@ -46,7 +46,6 @@ enum Subcommands {
     /// Remove a member, whether or not it is running.
     ///
     /// A running member first transfers leadership and its sessions, and then exits.
-    #[command(visible_alias = "leave")]
     Remove(members::Removal),
     /// Remove a member, and wait until a node with the same name and an empty data directory has joined.
     Replace(members::Removal),

@@ -53,7 +53,7 @@ pub enum LoggingError {
 }
 
 /// Logs to `writer` from now on; works once per process. `filter` is a level or a list of directives
-/// such as `info,quorate::peer=debug`; the environment variable `QUORATE_LOG` overrides it.
+/// such as `info,quorate_replication::peer=debug`; the environment variable `QUORATE_LOG` overrides it.
 ///
 /// # Errors
 /// [`LoggingError`].
@@ -87,8 +87,7 @@ fn parse(key: &'static str, filter: &str) -> Result<EnvFilter, LoggingError> {
         let (filter, word) = (filter.to_owned(), word.to_owned());
         return Err(LoggingError::Level { key, filter, word });
     }
-    let translated = super::log_targets::translate(filter);
-    EnvFilter::try_new(format!("{QUIET},{translated}")).map_err(|source| LoggingError::Filter {
+    EnvFilter::try_new(format!("{QUIET},{filter}")).map_err(|source| LoggingError::Filter {
         key,
         filter: filter.to_owned(),
         source,
@@ -194,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn module_paths_below_quorate_select_the_crates_that_hold_them() {
+    fn a_filter_selects_crates_and_modules() {
         let logged = |filter| {
             let lines = Lines::default();
             let writer = lines.clone();
@@ -217,14 +216,11 @@ mod tests {
             lines.map(message).collect::<Vec<_>>().join(" ")
         };
         for (filter, expected) in [
-            ("quorate::peer=debug", "mesh dialer"),
-            ("info,quorate::peer::mesh=debug", "mesh run"),
-            ("quorate::replication=debug,info", "consensus run"),
-            ("quorate::gateway=debug", "session mqtt"),
-            ("quorate::gateway::mqtt=off,quorate::gateway=debug", "session"),
-            ("quorate=debug,quorate::peer=warn", "consensus session mqtt probes run"),
-            ("info,quorate::node=off,quorate::probes=debug", "probes run"),
-            ("info,quorate::cli=off", ""),
+            ("quorate_replication::peer=debug", "mesh dialer"),
+            ("info,quorate_replication::peer::mesh=debug", "mesh run"),
+            ("quorate_gateway=debug,quorate_mqtt=debug", "session mqtt"),
+            ("quorate=debug,quorate_replication::peer=warn", "consensus session mqtt probes run"),
+            ("info,quorate_node=off,quorate_web::probes=debug", "probes"),
             ("quorate_replication=debug", "mesh dialer consensus"),
         ] {
             assert_eq!(logged(filter), expected, "{filter}");
@@ -234,13 +230,13 @@ mod tests {
     #[test]
     fn a_misspelt_level_is_no_filter() {
         for good in
-            ["info", "DEBUG", "off", "info,quorate::peer=debug", "warn,[session{id=7}]=trace"]
+            ["info", "DEBUG", "off", "info,quorate_replication::peer=debug", "warn,[session{id=7}]=trace"]
         {
             check_filter(good).unwrap();
         }
         for (wrong, words) in [
             ("debgu", "telemetry.log_filter = \"debgu\": debgu is no level"),
-            ("info,quorate::peer", "quorate::peer is no level"),
+            ("info,quorate_replication::peer", "quorate_replication::peer is no level"),
             ("quorate=debgu", "telemetry.log_filter = \"quorate=debgu\" is no log filter"),
         ] {
             let error = check_filter(wrong).unwrap_err().to_string();

@@ -11,8 +11,6 @@ pub mod health;
 #[cfg(feature = "server")]
 pub mod history;
 #[cfg(feature = "server")]
-mod log_targets;
-#[cfg(feature = "server")]
 pub mod logging;
 #[cfg(feature = "server")]
 pub mod metric_list;

@@ -48,7 +48,7 @@ impl Source {
 pub(super) struct StoreArguments {
     /// The cluster to read, if the store has backups of several clusters. Give its name (backup.name), its
     /// cluster ID or its lineage ID. The first characters of an ID are enough.
-    #[arg(long, value_name = "ID", visible_alias = "lineage")]
+    #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     /// A file with S3 credentials, in the format of ~/.aws/credentials. By default, the AWS environment variables are
     /// used.
