@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use quorate_client::{Client, ErrorCode};
+use quorate_client::Client;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::super::output;
@@ -13,13 +13,7 @@ pub(super) async fn take(
     node: Option<&str>,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let members = client.take_snapshots(node).await.map_err(|error| match error.code() {
-        Some(ErrorCode::Undecodable | ErrorCode::Malformed) => anyhow::anyhow!(
-            "{} runs an earlier version, which cannot write a snapshot on request; upgrade it first",
-            client.node()
-        ),
-        _ => error.into(),
-    })?;
+    let members = client.take_snapshots(node).await?;
     let (mut nodes, mut rows) = (Vec::new(), Vec::new());
     for member in &members {
         let logs = [member.snapshot, member.local];

@@ -233,7 +233,9 @@ async fn change(
 /// Applies or checks a script, and names roles that it gives and that have no permissions.
 async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<u64, RequestError> {
     let (version, warnings) = client.change_security_with_warnings(script, options).await?;
-    warn(script, warnings);
+    for warning in warnings {
+        output::note(format!("warning: {warning}"));
+    }
     // A principal that may change the rules but not see them gets no hints.
     if let Ok(rules) = client.security_rules(None).await {
         let mut unknown = unknown_roles(script, &rules.script);
@@ -255,16 +257,6 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
         }
     }
     Ok(version)
-}
-
-/// Prints the node's warnings about a script. Nodes of earlier versions give none, so the script is also checked here.
-fn warn(script: &str, mut warnings: Vec<String>) {
-    if warnings.is_empty() {
-        warnings = Script::parse(script).unwrap_or_default().warnings();
-    }
-    for warning in warnings {
-        output::note(format!("warning: {warning}"));
-    }
 }
 
 /// Revokes a principal's tokens, or removes it, and ends its sessions; gives how many there were.
@@ -312,7 +304,7 @@ fn read(file: &Path) -> anyhow::Result<String> {
     } else {
         text_file::read_text(file)
     };
-    // Nodes of earlier releases do not convert line ends.
+    // The hints about roles parse the script here, so it needs the same line ends as on the node.
     read.map(|script| with_line_feeds(&script))
         .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))
 }

@@ -6,7 +6,6 @@ use serde_json::json;
 use crate::output;
 use quorate_client::{Client, ErrorCode, ListedRevocation, RevocationAction};
 use quorate_domain::security::script::quoted;
-use quorate_domain::security::store::SecurityStore;
 
 /// Revokes the credentials of an identity, and gives the number of its sessions. `None`: the name belongs to no issuer,
 /// authority or backend.
@@ -18,13 +17,6 @@ pub(super) async fn revoke(
     if !principal.contains(':') {
         return Ok(None);
     }
-    // Nodes of earlier versions do not know the request, and have no issuers in their rules.
-    if let Ok(rules) = client.security_rules(None).await
-        && SecurityStore::restore(&rules.script)
-            .is_ok_and(|it| it.split_external(principal).is_none() && !it.is_ticket_user(principal))
-    {
-        return Ok(None);
-    }
     let filter = format!("$Principal is {}", quoted(principal));
     let sessions = client.sessions_where(&filter).await.map_or(0, |sessions| sessions.len());
     let action = if blocks { RevocationAction::Block } else { RevocationAction::Revoke };
@@ -32,7 +24,7 @@ pub(super) async fn revoke(
         Ok(()) => Ok(Some(sessions as u64)),
         Err(error) => match error.code() {
             Some(
-                ErrorCode::NoSuchIssuer | ErrorCode::FeatureLevel | ErrorCode::PermissionDenied,
+                ErrorCode::NoSuchIssuer | ErrorCode::PermissionDenied,
             ) => Ok(None),
             _ => Err(error.into()),
         },

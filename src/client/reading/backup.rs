@@ -14,7 +14,7 @@ impl Client {
     /// `CREATE_BACKUP`, and is recorded in the audit trail.
     ///
     /// # Errors
-    /// Returns a [`RequestError`] if the request fails. A node of an earlier version cannot decode it.
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn begin_backup(&self) -> Result<BackupSummary, RequestError> {
         // The node makes this read linearizable at every level.
         self.ask(Query::BeginBackup, Level::Local, pick!(Answer::BackupBegun(begun) => begun)).await

@@ -292,7 +292,7 @@ impl Client {
     /// entry has `failure` set.
     ///
     /// # Errors
-    /// Returns a [`RequestError`] if the request fails. A node of an earlier version cannot decode it.
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn take_snapshots(
         &self,
         node: Option<&str>,
@@ -307,7 +307,7 @@ impl Client {
     /// the permission `CONTROL_SERVER`.
     ///
     /// # Errors
-    /// Returns a [`RequestError`] if the request fails. A node of an earlier version cannot decode it.
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn upgrade_check(&self, level: Option<u8>) -> Result<String, RequestError> {
         let options = ReadOptions { level: Level::Local, deadline: Some(SNAPSHOT_PATIENCE) };
         let pick = pick!(Answer::UpgradeCheck { json } => json);
@@ -319,7 +319,7 @@ impl Client {
     /// `quorate sessions usage --json` prints. Requires the permission `VIEW_SESSION`.
     ///
     /// # Errors
-    /// Returns a [`RequestError`] if the request fails. A node of an earlier version cannot decode it.
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn usage(&self) -> Result<String, RequestError> {
         let json =
             self.ask(Query::Usage, Level::Local, pick!(Answer::Usage { json } => json)).await?;
@@ -329,7 +329,7 @@ impl Client {
     /// Asks the leader to upload a snapshot to the continuous backup. The cluster's status shows when it has done so.
     ///
     /// # Errors
-    /// Returns a [`RequestError`] if the session lacks `CONTROL_SERVER`, or the cluster is below feature level 8.
+    /// Returns a [`RequestError`] if the session lacks `CONTROL_SERVER`.
     pub async fn upload_snapshot(&self) -> Result<(), RequestError> {
         self.configure(Query::UploadSnapshot).await
     }

@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Like [`change_security`](Self::change_security), but also returns the node's warnings about rules that probably do
-    /// not work as intended. A node of an earlier version returns no warnings.
+    /// not work as intended.
     ///
     /// # Errors
     /// The same as for [`change_security`](Self::change_security).

@@ -20,7 +20,7 @@ use quorate_protocol::read::{Answer, Query};
 
 /// How long a node waits for credentials before it answers that there are none.
 const WAIT: Duration = Duration::from_secs(4);
-/// The pause before an instance takes its lock again. A node of an older version never lets an instance serve.
+/// The pause before an instance takes its lock again.
 const INSTANCE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The lock under which this session serves, and the credentials that it has received.
@@ -86,7 +86,7 @@ impl Client {
     /// Makes this session one of any number of instances of an authentication handler, which all serve at the same
     /// time. A node prefers the instances that are connected to it. Unlike [`authenticator`](Self::authenticator), an
     /// instance also receives the [tokens](AuthenticationRequest::token) that no security rule has claimed. Requires
-    /// feature level 7, and the permissions `AUTHENTICATE` and `REGISTER_HANDLER`.
+    /// the permissions `AUTHENTICATE` and `REGISTER_HANDLER`.
     ///
     /// # Errors
     /// Fails for the same reasons as [`lock`](Self::lock).

@@ -237,8 +237,7 @@ export class Channel {
     const refusal = Object.assign(new QuorateError(code, text), origin);
     // Only a node of its own lineage knows that a session has ended.
     const isOwn = origin.cluster === this.#cluster && origin.lineage === this.#deliveries.lineage;
-    const attempt = { isFirstNode: connection.url === this.search.urls[0], isRenewing: this.isRenewing };
-    refusal.isFinal = resume ? this.hasSession && isOwn && ENDED.includes(code) : this.login.refused(code, attempt);
+    refusal.isFinal = resume ? this.hasSession && isOwn && ENDED.includes(code) : this.login.refused(code, this.isRenewing);
     // Sessions that are not replicated end early with their node, and no error code says so.
     const wasClosed = code === 201 && !this.#mayHaveExpired && !text.includes('sessions are not replicated');
     if (refusal.isFinal && wasClosed) this.#finish(refusal);

@@ -43,9 +43,9 @@ export class Login {
 
   /**
    * Notes why a new session was refused, and returns whether further attempts are pointless.
-   * @param {number} code @param {{ isFirstNode: boolean, isRenewing: boolean }} attempt
+   * @param {number} code @param {boolean} isRenewing
    */
-  refused(code, { isFirstNode, isRenewing }) {
+  refused(code, isRenewing) {
     const { ticket, token } = this.source;
     if (typeof ticket === 'function') {
       this.isStale = [0, 402, 504].includes(code);
@@ -54,8 +54,6 @@ export class Login {
       this.isStale = true;
       return false;
     }
-    // Nodes of earlier releases know only the tickets that they have issued.
-    if (code === 402 && ticket && !isFirstNode) return false;
     return code !== 0 && !TRANSIENT.includes(code);
   }
 

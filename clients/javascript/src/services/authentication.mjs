@@ -26,8 +26,6 @@ export class Authenticator {
   #stop = new AbortController();
   /** @type {Api.Lock | undefined} */
   #lock;
-  /** Below feature level 7, only one session serves a name at a time. */
-  #isExclusive = false;
 
   /**
    * @param {Own.Channel} channel @param {Own.Locks} locks @param {string} name
@@ -73,19 +71,14 @@ export class Authenticator {
   /** Takes the next credentials, if there are any; false if the session does not serve. @param {number} wait */
   async #next(wait) {
     const { signal } = this.#stop;
-    const name = `authenticator:${this.#name}${this.#isExclusive ? '' : `@${this.#channel.id}`}`;
+    const name = `authenticator:${this.#name}@${this.#channel.id}`;
     const lock = (this.#lock ??= await this.#locks.lock(name, { scope: 'connection', signal }));
     const query = { next_credentials: { handler: this.#name, wait_ms: wait } };
     /** @type {{ shown?: Wire.Shown, serves: boolean }} */
-    const { shown, serves } = await this.#channel.reads.persist(query, signal).catch((error) => {
-      if (error.code !== 514 || this.#isExclusive) throw error;
-      return { serves: false };
-    });
+    const { shown, serves } = await this.#channel.reads.persist(query, signal);
     if (shown) this.#answer(shown);
     if (serves) return true;
-    // Either the lock was lost with the connection, or the cluster does not know this form of its name.
-    const { sequence } = await this.#channel.reads.persist({ lock: { name: lock.name, wait_ms: 0 } }, signal);
-    this.#isExclusive ||= sequence === lock.sequence && lock.name.endsWith(`@${this.#channel.id}`);
+    // The lock was lost with the connection.
     this.#lock = undefined;
     await lock.release();
     await sleep(REPEAT_MS);

@@ -13,8 +13,6 @@ from .._values import QuorateError
 from .base import texts
 from .locks import Locks
 
-FEATURE_LEVEL = 514
-
 
 class LoginRequest:
     """A client that wants to connect. Each verdict returns False if it came too late: the cluster waits 2 s.
@@ -86,18 +84,12 @@ class Authentication(Locks):
 
         async def poll(wait_ms: int = POLL_MS) -> list[LoginRequest]:
             nonlocal lock
-            try:
-                answer = await session.poll("next_credentials", {"handler": name, "wait_ms": wait_ms})
-            except QuorateError as error:
-                if error.code != FEATURE_LEVEL:
-                    raise
-                answer = {"serves": False}
+            answer = await session.poll("next_credentials", {"handler": name, "wait_ms": wait_ms})
             if not answer["serves"]:
-                # Below feature level 7 an instance does not serve, but only the one holder of the plain name.
-                is_unsupported = "sequence" in await session.poll("lock", {"name": instance, "wait_ms": 0})
+                # The lock was lost with the connection.
                 await lock.close()
                 await asyncio.sleep(POLL_PAUSE_S)
-                lock = await self._lock(f"authenticator:{name}" if is_unsupported else instance, "connection")
+                lock = await self._lock(instance, "connection")
             return [LoginRequest(session, name, answer["shown"], self._timeout)] if answer.get("shown") else []
 
         async def close() -> None:

@@ -51,7 +51,7 @@ pub async fn download(
 
 async fn attempt(client: &Client, destination: &Destination) -> anyhow::Result<Saved> {
     let begun = watched(client, client.begin_backup()).await;
-    let summary = begun.map_err(|error| not_begun(client, error))?;
+    let summary = begun.map_err(not_begun)?;
     save(destination, summary, async |offset| {
         let part = client.backup_part(&summary, offset).await;
         part.map_err(|error| {
@@ -72,12 +72,8 @@ fn not_connected(error: anyhow::Error) -> anyhow::Error {
     Failure::with(ExitCode::TIMED_OUT, format!("{error:#}; if the cluster is down, {ON_NODE}"))
 }
 
-fn not_begun(client: &Client, error: RequestError) -> anyhow::Error {
+fn not_begun(error: RequestError) -> anyhow::Error {
     match error.code() {
-        Some(ErrorCode::Undecodable | ErrorCode::Malformed) => anyhow::anyhow!(
-            "{} runs an earlier version, which cannot send a backup; upgrade it, choose another node with --node, or {ON_NODE}",
-            client.node()
-        ),
         Some(ErrorCode::PermissionDenied) => anyhow::anyhow!(
             "{error}; use the profile of an administrator, or apply `set \"BACKUP\" permissions [CREATE_BACKUP]` with \
              `quorate security apply`, and give this principal the role BACKUP"

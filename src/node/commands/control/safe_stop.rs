@@ -79,7 +79,7 @@ pub(super) async fn is_inquorate(http: SocketAddr) -> bool {
     let inquorate = NodeState::Inquorate.as_str();
     match status_of(http).await.get("state") {
         Some(state) => state.as_str() == Some(inquorate),
-        // Earlier releases lack the field, and `/status` is late while it waits for a peer that does not answer.
+        // `/status` is late while it waits for a peer that does not answer.
         None => {
             let ready = page_of(http, "/ready").await.unwrap_or_default();
             ready.contains(&format!("no: {inquorate}"))

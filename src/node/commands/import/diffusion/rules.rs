@@ -194,9 +194,7 @@ fn for_new_cluster(line: ScriptLine) -> Vec<Statement> {
         Statement::AddPrincipal { name, mut roles, .. } if name == ADMINISTRATOR => {
             let role = || ADMIN_ROLE.to_owned();
             roles.push(role());
-            // `MODIFY_SECURITY` implies the one that earlier versions cannot read.
-            let global = GlobalPermission::ALL.iter().copied();
-            let global = global.filter(|one| *one != GlobalPermission::CreateBackup).collect();
+            let global = GlobalPermission::ALL.iter().copied().collect();
             let at_paths = PathPermission::ALL.iter().copied().collect();
             vec![
                 Statement::Permissions { role: role(), permissions: global },
