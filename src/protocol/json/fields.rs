@@ -11,43 +11,24 @@ const TYPE_NAMES: [&str; 5] = ["string", "json", "binary", "int64", "double"];
 
 /// The secret of a session as hexadecimal digits.
 pub(crate) mod secret {
-    use std::fmt;
-
     use super::{Deserialize, Deserializer, Serializer};
     use crate::handshake::SECRET_BYTES;
-
-    struct Hex<'a>(&'a [u8]);
-
-    impl fmt::Display for Hex<'_> {
-        fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-            self.0.iter().try_for_each(|byte| write!(formatter, "{byte:02x}"))
-        }
-    }
 
     pub(crate) fn serialize<S: Serializer>(
         secret: &[u8; SECRET_BYTES],
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&Hex(secret))
+        serializer.serialize_str(&hex::encode(secret))
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<[u8; SECRET_BYTES], D::Error> {
         let text = String::deserialize(deserializer)?;
-        let illegal = || serde::de::Error::custom("a secret must have 64 hexadecimal digits");
-        parse(&text).ok_or_else(illegal)
-    }
-
-    fn parse(text: &str) -> Option<[u8; SECRET_BYTES]> {
-        if text.len() != 2 * SECRET_BYTES || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return None;
-        }
+        let illegal = |_| serde::de::Error::custom("a secret must have 64 hexadecimal digits");
         let mut secret = [0; SECRET_BYTES];
-        for (byte, at) in secret.iter_mut().zip((0..).step_by(2)) {
-            *byte = u8::from_str_radix(text.get(at..at + 2)?, 16).ok()?;
-        }
-        Some(secret)
+        hex::decode_to_slice(text, &mut secret).map_err(illegal)?;
+        Ok(secret)
     }
 }
 

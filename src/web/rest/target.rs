@@ -1,6 +1,9 @@
 //! What the target of a request names: a topic path, and parameters.
 
+use std::borrow::Cow;
 use std::str::FromStr;
+
+use percent_encoding::percent_decode_str;
 
 use crate::problem::Problem;
 use quorate_domain::id::{Index, Position};
@@ -20,44 +23,17 @@ const PARAMETERS_MAX: usize = 300;
 pub(super) fn topic_path(url_path: &str, prefix: &str) -> Result<TopicPath, Problem> {
     let invalid = |text: &dyn ToString| Problem::new(ErrorCode::InvalidPath, text.to_string());
     let encoded = url_path.strip_prefix(prefix).unwrap_or_default();
-    let path = decode(encoded, false)
+    let path = decode(encoded)
         .ok_or_else(|| invalid(&format!("{encoded:?} is not percent-encoded UTF-8")))?;
     TopicPath::parse(&path).map_err(|error| invalid(&error))
 }
 
-/// A text as the value of a parameter of a URL.
-fn encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'-' | b'.' | b'_' | b'~' | b'/' => encoded.push(byte.into()),
-            _ if byte.is_ascii_alphanumeric() => encoded.push(byte.into()),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
-}
-
-/// Decodes a text in percent-encoding; none: it is not UTF-8, or a `%` is not followed by two digits.
-/// `is_form`: a plus is a space, as in the parameters of a URL.
-fn decode(text: &str, is_form: bool) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        rest = after;
-        match first {
-            b'%' => {
-                let (digits, after) = rest.split_first_chunk::<2>()?;
-                let digit = |byte: u8| char::from(byte).to_digit(16);
-                let [high, low] = digits.map(digit);
-                bytes.push(u8::try_from(high? * 16 + low?).ok()?);
-                rest = after;
-            }
-            b'+' if is_form => bytes.push(b' '),
-            other => bytes.push(*other),
-        }
-    }
-    String::from_utf8(bytes).ok()
+/// Decodes a text in percent-encoding; none: it is not UTF-8, or a `%` is not followed by two digits. The library alone
+/// would pass such a `%` through.
+fn decode(text: &str) -> Option<Cow<'_, str>> {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let decoded = percent_decode_str(text).decode_utf8().ok();
+    decoded.filter(|_| text.split('%').skip(1).all(is_escape))
 }
 
 /// The parameters of a request.
@@ -72,14 +48,13 @@ impl Parameters {
     /// [`Problem`] says what is wrong.
     pub(crate) fn read(query: Option<&str>, names: &[&str]) -> Result<Self, Problem> {
         let invalid = |text: String| Problem::new(ErrorCode::InvalidFetch, text);
-        let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        let query = query.unwrap_or_default();
+        // The parser would replace invalid UTF-8 instead of refusing it.
+        if let Some(pair) = query.split('&').find(|pair| decode(pair).is_none()) {
+            return Err(invalid(format!("the parameter {pair:?} is not percent-encoded UTF-8")));
+        }
         let mut read = Vec::new();
-        for pair in pairs {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let decoded = decode(name, true).zip(decode(value, true));
-            let (name, value) = decoded.ok_or_else(|| {
-                invalid(format!("the parameter {pair:?} is not percent-encoded UTF-8"))
-            })?;
+        for (name, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
             if !names.contains(&&*name) {
                 let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
                 return Err(invalid(format!(
@@ -137,8 +112,8 @@ impl Parameters {
     pub(super) fn with(&self, name: &str, value: &str) -> String {
         let others = self.0.iter().filter(|(other, _)| other != name);
         let others = others.map(|(name, value)| (name.as_str(), value.as_str()));
-        let pair = |(name, value)| format!("{name}={}", encoded(value));
-        others.chain([(name, value)]).map(pair).collect::<Vec<_>>().join("&")
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.extend_pairs(others).append_pair(name, value).finish()
     }
 
     /// One selector of all that are given.
@@ -198,7 +173,9 @@ mod tests {
     #[test]
     fn what_is_encoded_is_decoded() {
         for text in ["a/b", "ä b+c&d=e%", "\0~._-"] {
-            assert_eq!(decode(&encoded(text), true).as_deref(), Some(text));
+            let query = Parameters::default().with("after", text);
+            let parameters = Parameters::read(Some(&query), &["after"]).unwrap();
+            assert_eq!(parameters.all("after").collect::<Vec<_>>(), [text]);
         }
     }
 
@@ -215,11 +192,11 @@ mod tests {
         assert_eq!(read("select=a").unwrap().selector().as_deref(), Ok("a"));
         assert_eq!(
             parameters.with("limit", "a/+"),
-            "select=%3Fa.%2A//&select=b%26%20c&limit=a/%2B"
+            "select=%3Fa.*%2F%2F&select=b%26+c&limit=a%2F%2B"
         );
         assert!(read("limit=many").unwrap().one::<u32>("limit").is_err());
         assert!(read("").unwrap().selector().is_err());
-        for wrong in ["selector=a", "select=%", "=", &"limit=1&".repeat(PARAMETERS_MAX + 1)] {
+        for wrong in ["selector=a", "select=%", "select=%FF", "=", &"limit=1&".repeat(PARAMETERS_MAX + 1)] {
             assert!(read(wrong).is_err(), "{wrong:.20}");
         }
         assert_eq!(Parameters::read(None, &[]), Ok(Parameters::default()));

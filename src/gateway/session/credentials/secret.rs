@@ -37,12 +37,7 @@ impl Secret {
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let mut bytes = [0; SECRET_BYTES];
-        if text.len() != 2 * SECRET_BYTES || !text.is_ascii() {
-            return None;
-        }
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
-        }
+        hex::decode_to_slice(text, &mut bytes).ok()?;
         Some(Self(bytes))
     }
 
@@ -71,7 +66,7 @@ impl std::fmt::Debug for Secret {
 /// Bytes as hexadecimal digits.
 #[must_use]
 pub fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// An identifier for a new session: 63 random bits, never zero.
@@ -90,8 +85,7 @@ mod tests {
 
     #[test]
     fn hashes_are_sha_256_and_nothing_prints_the_secret() {
-        let hash: String =
-            Secret::shown([0; 32]).hash().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hexadecimal(&Secret::shown([0; 32]).hash());
         assert_eq!(hash, "66687aadf862bd776c8fc18b8e9f8e20089714856ee233b3902a591d0d5f2925");
         let secret = Secret::draw().unwrap();
         assert_ne!(secret, Secret::draw().unwrap());

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use percent_encoding::percent_decode_str;
+
 /// A directory, or a prefix in an S3 bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreUrl {
@@ -45,7 +47,8 @@ impl FromStr for StoreUrl {
             None if text.is_empty() || text.starts_with("s3:") || text.starts_with("file:") => None,
             None => Some(Self::Directory(text.into())),
             Some(("file", path)) if path.starts_with('/') => {
-                percent_decoded(path).map(|path| Self::Directory(path.into()))
+                let path = percent_decode_str(path).decode_utf8().ok();
+                path.map(|path| Self::Directory(path.into_owned().into()))
             }
             Some(("s3", rest)) => bucket_and_prefix(rest.trim_end_matches('/')),
             Some(_) => None,
@@ -72,17 +75,6 @@ fn bucket_and_prefix(text: &str) -> Option<StoreUrl> {
     is_valid.then(|| StoreUrl::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
 }
 
-fn percent_decoded(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,12 +84,13 @@ mod tests {
         for (text, shown) in [
             ("backups", "backups"),
             ("file:///my%20backups", "/my backups"),
+            ("file:///100%", "/100%"),
             ("s3://bucket", "s3://bucket/"),
             ("s3://bucket/a/b/", "s3://bucket/a/b"),
         ] {
             assert_eq!(text.parse::<StoreUrl>().unwrap().to_string(), shown);
         }
-        let wrong = " s3:/b s3:// s3://id:secret@b s3://b/a?region=x s3://b/a//c file://relative file:///% gs://b";
+        let wrong = " s3:/b s3:// s3://id:secret@b s3://b/a?region=x s3://b/a//c file://relative file:///%ff gs://b";
         for text in wrong.split(' ') {
             assert_eq!(text.parse::<StoreUrl>(), Err(StoreUrlError), "{text}");
         }

@@ -20,7 +20,7 @@ pub(in crate::commands::import) fn files(
         "addresses = [\"127.0.0.1:7400\"]  # the node's client.listen\nca = \"pki/ca.pem\"\n\
          principal = \"admin\"\npassword_file = \"{PASSWORD_FILE}\"\n"
     );
-    let password = random.map(|byte| format!("{byte:02x}")).concat() + "\n";
+    let password = hex::encode(random) + "\n";
     Ok([(PASSWORD_FILE, password, 0o600), (PROFILE, profile, 0o644)])
 }
 
