@@ -10,6 +10,7 @@ pub mod bench;
 pub mod certificate;
 pub mod cluster;
 pub mod compression;
+mod encoding;
 pub mod failure;
 mod feed;
 pub mod moment;

@@ -29,7 +29,6 @@ pub(super) enum Subject {
     Booleans(String),
     IndexColumn,
     MergedRows,
-    Windows1252,
     Removal,
     NotRemoved,
     /// A watcher's event after which it may have missed changes.
@@ -95,11 +94,6 @@ impl Subject {
                 "merged_rows",
                 "quotes joined lines that look like separate rows",
                 "if the quotes are part of the text, pass --no-quotes",
-            ),
-            Self::Windows1252 => (
-                "assumed_encoding",
-                "the table is not UTF-8, and was read as Windows-1252",
-                "if these cells look wrong, save it as CSV UTF-8, or convert it with iconv",
             ),
             Self::Removal => {
                 ("skipped_removal", "removals were skipped", "to apply them, pass --removals")

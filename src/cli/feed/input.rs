@@ -10,7 +10,7 @@ use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
 
 use crate::compression::{GZIP, HEAD_BYTES, other_format};
-use quorate_runtime::config::text_file::{decode, is_wide, without_mark};
+use quorate_runtime::config::text_file::{Encoding, TextReader};
 
 /// Bytes that are read at once.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -71,25 +71,37 @@ impl Input {
     ///
     /// # Errors
     /// [`Refused`].
-    pub(super) fn open(path: &Path, progress: &ProgressBar) -> Result<Self, Refused> {
+    pub(super) fn open(
+        path: &Path,
+        encoding: Option<&'static Encoding>,
+        progress: &ProgressBar,
+    ) -> Result<Self, Refused> {
         let name = path.display().to_string();
         if path == Path::new("-") {
-            return Self::of("standard input".to_owned(), progress.wrap_read(io::stdin()));
+            return Self::of(
+                "standard input".to_owned(),
+                progress.wrap_read(io::stdin()),
+                encoding,
+            );
         }
         let failed = |error| Refused::Io { name: name.clone(), error };
         let file = File::open(path).map_err(failed)?;
         if file.metadata().map_err(failed)?.is_dir() {
             return Err(Refused::Directory { name });
         }
-        Self::of(name, progress.wrap_read(file))
+        Self::of(name, progress.wrap_read(file), encoding)
     }
 
     /// The text of these bytes.
     ///
     /// # Errors
     /// [`Refused`].
-    pub(super) fn of(name: String, bytes: impl Read + Send + 'static) -> Result<Self, Refused> {
-        match Self::text_of(&name, Box::new(bytes)) {
+    pub(super) fn of(
+        name: String,
+        bytes: impl Read + Send + 'static,
+        encoding: Option<&'static Encoding>,
+    ) -> Result<Self, Refused> {
+        match Self::text_of(&name, Box::new(bytes), encoding) {
             Ok(Ok(text)) => Ok(Self { name, text }),
             Ok(Err(refused)) => Err(refused),
             Err(error) => Err(Refused::Io { name, error }),
@@ -99,6 +111,7 @@ impl Input {
     fn text_of(
         name: &str,
         bytes: Box<dyn Read + Send>,
+        encoding: Option<&'static Encoding>,
     ) -> io::Result<Result<Box<dyn BufRead + Send>, Refused>> {
         let (mut head, mut bytes) = begin(bytes)?;
         if head.starts_with(GZIP) {
@@ -107,14 +120,7 @@ impl Input {
         if let Some(refused) = refused(name, &head) {
             return Ok(Err(refused));
         }
-        if is_wide(&head) {
-            let mut whole = Vec::new();
-            bytes.read_to_end(&mut whole)?;
-            return Ok(Ok(Box::new(Cursor::new(decode(whole)?.into_bytes()))));
-        }
-        let mark = head.len() - without_mark(&head).len();
-        bytes.consume(mark);
-        Ok(Ok(bytes))
+        Ok(Ok(Box::new(TextReader::new(bytes, encoding)?)))
     }
 }
 
@@ -149,7 +155,7 @@ mod tests {
     use super::*;
 
     fn read(bytes: &[u8]) -> Result<String, String> {
-        let input = Input::of("x".to_owned(), Cursor::new(bytes.to_vec()));
+        let input = Input::of("x".to_owned(), Cursor::new(bytes.to_vec()), None);
         let mut text = String::new();
         let mut input = input.map_err(|refused| refused.to_string())?;
         input.text.read_to_string(&mut text).map_err(|error| error.to_string())?;

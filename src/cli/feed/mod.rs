@@ -12,6 +12,8 @@ mod table;
 pub(super) mod tally;
 pub(super) mod updates;
 
+use quorate_runtime::config::text_file::Encoding;
+
 pub(super) use self::findings::Findings;
 pub(super) use self::line::{Change, Update};
 pub(super) use self::table::{DecimalMark, TableOptions, Template, TypedColumn};
@@ -19,6 +21,8 @@ pub(super) use self::table::{DecimalMark, TableOptions, Template, TypedColumn};
 /// How an input is read.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ReadOptions {
+    /// The encoding of an input without a byte order mark, if it is not UTF-8.
+    pub(crate) encoding: Option<&'static Encoding>,
     /// Set if the input is a table.
     pub(crate) table: Option<TableOptions>,
     /// Whether `type`, `properties` and `headers` are applied in plain lines too.

@@ -1,6 +1,6 @@
 //! The updates of one input, read as they are asked for: lines of JSON, a JSON document, or a table.
 
-use std::io::{BufRead, Cursor, Read};
+use std::io::{self, BufRead, Cursor, Read};
 use std::path::Path;
 use std::vec;
 
@@ -12,8 +12,9 @@ use super::documents::{self, Item};
 use super::input::{Input, Refused};
 use super::line::{self, LineProblem, Update};
 use super::table::{RowProblem, Table, TableProblem};
+use crate::encoding::with_advice;
 use quorate_domain::id::Position;
-use quorate_runtime::config::text_file::{NotText, not_utf8};
+use quorate_runtime::config::text_file::NotText;
 
 /// In the export of the largest value, each control character takes six bytes.
 const LINE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -37,8 +38,8 @@ pub(crate) enum InputError {
         /// What is wrong with it.
         problem: Problem,
     },
-    /// It is in a code page, or damaged.
-    #[error("{name}, {text}")]
+    /// It is in another encoding, or damaged.
+    #[error("{name}, {}", with_advice(text))]
     Text {
         /// Which input.
         name: String,
@@ -115,7 +116,7 @@ impl Updates {
         options: ReadOptions,
         progress: &ProgressBar,
     ) -> Result<Self, InputError> {
-        Self::of(Input::open(path, progress)?, options)
+        Self::of(Input::open(path, options.encoding, progress)?, options)
     }
 
     /// Reads updates from bytes in memory.
@@ -123,7 +124,7 @@ impl Updates {
     /// # Errors
     /// [`InputError`] when they are no text.
     pub(crate) fn from_bytes(name: &str, bytes: &'static [u8]) -> Result<Self, InputError> {
-        Self::of(Input::of(name.to_owned(), Cursor::new(bytes))?, ReadOptions::default())
+        Self::of(Input::of(name.to_owned(), Cursor::new(bytes), None)?, ReadOptions::default())
     }
 
     fn of(Input { name, text }: Input, options: ReadOptions) -> Result<Self, InputError> {
@@ -186,9 +187,7 @@ impl Updates {
             match length {
                 Ok(0) => return None,
                 Ok(_) => {}
-                Err(error) => {
-                    return Some(Err(Refused::Io { name: name.clone(), error }.into()));
-                }
+                Err(error) => return Some(Err(unreadable(name, error))),
             }
             let trimmed = buffer.trim_ascii();
             if trimmed.is_empty() && buffer.len() <= LINE_BYTES_MAX {
@@ -200,10 +199,6 @@ impl Updates {
             }
             if buffer.len() > LINE_BYTES_MAX {
                 return Some(Err(failed(name, line, Problem::TooLong)));
-            }
-            if let Err(error) = std::str::from_utf8(buffer) {
-                let text = not_utf8(buffer, error.valid_up_to(), line);
-                return Some(Err(InputError::Text { name: name.clone(), text }));
             }
             if is_first && let Some(column) = first_column(trimmed) {
                 return Some(Err(failed(name, line, Problem::Table { column })));
@@ -219,13 +214,9 @@ impl Updates {
         let mut whole = std::mem::take(buffer);
         let most = (DOCUMENT_BYTES_MAX + 1).saturating_sub(whole.len()) as u64;
         let read = text.by_ref().take(most).read_to_end(&mut whole);
-        read.map_err(|error| Refused::Io { name: name.clone(), error })?;
+        read.map_err(|error| unreadable(name, error))?;
         if whole.len() > DOCUMENT_BYTES_MAX {
             return Err(InputError::Document { name: name.clone() });
-        }
-        if let Err(error) = std::str::from_utf8(&whole) {
-            let text = not_utf8(&whole, error.valid_up_to(), line);
-            return Err(InputError::Text { name: name.clone(), text });
         }
         // Lines before the first that is not blank.
         let before = line - 1;
@@ -243,10 +234,20 @@ impl Updates {
 
 fn failed(name: &str, line: u64, problem: Problem) -> InputError {
     let name = name.to_owned();
-    match problem {
-        // It knows its line: a row may have several.
-        Problem::Row(TableProblem::Row(RowProblem::Text(text))) => InputError::Text { name, text },
-        problem => InputError::Line { name, line, problem },
+    // It knows its line: a row may have several.
+    if let Problem::Row(TableProblem::Row(RowProblem::Io(error))) = &problem
+        && let Some(text) = NotText::of(error)
+    {
+        return InputError::Text { name, text };
+    }
+    InputError::Line { name, line, problem }
+}
+
+fn unreadable(name: &str, error: io::Error) -> InputError {
+    let name = name.to_owned();
+    match NotText::of(&error) {
+        Some(text) => InputError::Text { name, text },
+        None => Refused::Io { name, error }.into(),
     }
 }
 
@@ -291,6 +292,7 @@ mod tests {
     use super::super::line::Change;
     use super::super::{TableOptions, Template};
     use super::*;
+    use quorate_runtime::config::text_file::Encoding;
 
     fn shown(update: Update) -> (u64, String) {
         let Change::Set(Some(value)) = update.change else { panic!("{update:?}") };
@@ -299,7 +301,15 @@ mod tests {
 
     fn read(text: &'static [u8]) -> Vec<Result<(u64, String), String>> {
         let updates = Updates::from_bytes("test", text).unwrap();
-        updates.map(|update| update.map(shown).map_err(|error| error.to_string())).collect()
+        let mut found = Vec::new();
+        // A reader stops at the first error, which the input may repeat for ever.
+        for update in updates {
+            found.push(update.map(shown).map_err(|error| error.to_string()));
+            if found.last().is_some_and(Result::is_err) {
+                break;
+            }
+        }
+        found
     }
 
     fn good(text: &'static [u8]) -> Vec<(u64, String)> {
@@ -356,6 +366,9 @@ mod tests {
                 b"{\"topic\":\"a\",\"value\":1}\n{\"topic\":\"Z\xfcrich\",\"value\":1}",
                 "test, line 2 is not UTF-8",
             ),
+            (b"[\n\"Z\xfcrich\"]", "test, line 2 is not UTF-8"),
+            (b"{\0}\0", "--encoding utf-16le"),
+            (b"\xff\xfe{\0}", "takes precedence over --encoding"),
             (b"city;price\nBerlin;5", "--topic 'prices/{city}'"),
         ] {
             let errors: Vec<_> = read(text).into_iter().filter_map(Result::err).collect();
@@ -385,21 +398,25 @@ mod tests {
                     decimal: None,
                 }
             });
-            let options = ReadOptions { table, ..ReadOptions::default() };
-            let updates = Updates::open(&path, options, &ProgressBar::hidden()).unwrap();
-            let found: Result<Vec<_>, _> =
-                updates.map(|next| next.map(|update| shown(update).1)).collect();
-            match found {
-                Ok(found) => assert_eq!(found, expected, "{}", path.display()),
-                Err(error) => {
-                    let error = error.to_string();
-                    assert!(path.ends_with("code-page.csv"), "{error}");
-                    assert!(
-                        error.contains("line 3 is not UTF-8") && error.contains("iconv"),
-                        "{error}"
-                    );
-                }
+            let load = |encoding| {
+                let options =
+                    ReadOptions { encoding, table: table.clone(), ..ReadOptions::default() };
+                let updates = Updates::open(&path, options, &ProgressBar::hidden()).unwrap();
+                updates
+                    .map(|next| next.map(|update| shown(update).1))
+                    .collect::<Result<Vec<_>, _>>()
+            };
+            let mut encoding = None;
+            if path.ends_with("code-page.csv") {
+                let error = load(None).unwrap_err().to_string();
+                assert!(
+                    error.contains("csv, line 3 is not UTF-8: it has the byte 0xf6"),
+                    "{error}"
+                );
+                assert!(error.ends_with("--encoding windows-1252"), "{error}");
+                encoding = Encoding::for_label(b"windows-1252");
             }
+            assert_eq!(load(encoding).unwrap(), expected, "{}", path.display());
             files += 1;
         }
         assert_eq!(files, 11);

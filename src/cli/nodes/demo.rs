@@ -12,6 +12,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
+use crate::encoding::EncodingArgument;
 use crate::feed::feeder::{FeedOptions, Feeder, Policies};
 use crate::feed::updates::{InputError, Updates};
 use crate::feed::{Change, Findings, ReadOptions, Update};
@@ -39,6 +40,8 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Arguments {
     /// A file of NDJSON updates, plain or gzip. The default is the built-in flight data.
     file: Option<PathBuf>,
+    #[command(flatten)]
+    encoding: EncodingArgument,
     /// The number of nodes: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
@@ -57,7 +60,7 @@ async fn demo(
     flights: &'static [u8],
     dir: PathBuf,
 ) -> anyhow::Result<ExitCode> {
-    let updates = read_updates(arguments.file.as_ref(), flights)?;
+    let updates = read_updates(&arguments, flights)?;
     ensure!(!updates.is_empty(), "the file has no updates");
     let plan = Plan { nodes: arguments.nodes, base_port: free_base_port(arguments.nodes)? };
     let mut cluster = LocalCluster::prepare(&dir, plan)?;
@@ -91,9 +94,10 @@ async fn demo(
     report(&facts?, arguments.json)
 }
 
-fn read_updates(file: Option<&PathBuf>, flights: &'static [u8]) -> anyhow::Result<Vec<Update>> {
-    let updates = match file {
-        Some(file) => Updates::open(file, ReadOptions::default(), &ProgressBar::hidden())?,
+fn read_updates(arguments: &Arguments, flights: &'static [u8]) -> anyhow::Result<Vec<Update>> {
+    let options = ReadOptions { encoding: arguments.encoding.encoding, ..ReadOptions::default() };
+    let updates = match &arguments.file {
+        Some(file) => Updates::open(file, options, &ProgressBar::hidden())?,
         None => Updates::from_bytes("flights", flights)?,
     };
     Ok(updates.collect::<Result<_, InputError>>()?)

@@ -11,6 +11,7 @@ use crate::{output, runtime};
 use quorate_client::{Client, ErrorCode, ScriptOptions};
 use quorate_domain::security::script::quoted;
 use quorate_domain::security::store::SecurityStore;
+use quorate_runtime::config::text_file;
 use quorate_runtime::supervisor::ExitCode;
 
 /// A name that differs from every known one in more places than this gets no suggestion.
@@ -138,11 +139,11 @@ pub fn new_password(file: Option<&Path>) -> anyhow::Result<String> {
     let (text, name) = match file {
         Some(file) => {
             let name = file.display().to_string();
-            (std::fs::read_to_string(file).with_context(|| format!("cannot read {name}")), name)
+            (text_file::read_text(file).with_context(|| format!("cannot read {name}")), name)
         }
         None => {
             let name = "standard input".to_owned();
-            (std::io::read_to_string(std::io::stdin()).context("cannot read standard input"), name)
+            (text_file::decode(std::io::stdin(), None).context("cannot read standard input"), name)
         }
     };
     let text = text.map_err(|error| Failure::usage(format!("{error:#}")))?;
@@ -175,6 +176,8 @@ mod tests {
         for (text, password) in [
             ("geheim", Some("geheim")),
             ("geheim \r\n", Some("geheim ")),
+            ("\u{feff}geheim\n", Some("geheim")),
+            ("g\0e\0", None),
             ("", None),
             ("\n", None),
             ("one\ntwo\n", None),

@@ -8,7 +8,6 @@ pub mod revisions;
 mod revocation;
 mod roles;
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -298,9 +297,7 @@ async fn is_absent(client: &Client, principal: &str) -> bool {
 /// The text of a file; `-` is standard input.
 fn read(file: &Path) -> anyhow::Result<String> {
     let read = if file == Path::new("-") {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().read_to_end(&mut bytes);
-        read.and_then(|_| Ok(text_file::decode(bytes)?))
+        text_file::decode(std::io::stdin(), None)
     } else {
         text_file::read_text(file)
     };

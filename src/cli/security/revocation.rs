@@ -23,9 +23,7 @@ pub(super) async fn revoke(
     match client.revoke_logins(principal, action).await {
         Ok(()) => Ok(Some(sessions as u64)),
         Err(error) => match error.code() {
-            Some(
-                ErrorCode::NoSuchIssuer | ErrorCode::PermissionDenied,
-            ) => Ok(None),
+            Some(ErrorCode::NoSuchIssuer | ErrorCode::PermissionDenied) => Ok(None),
             _ => Err(error.into()),
         },
     }

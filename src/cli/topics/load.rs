@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
+use crate::encoding::EncodingArgument;
 use crate::failure::Failure;
 use crate::feed::feeder::{FeedOptions, Feeder, Policies};
 use crate::feed::updates::Updates;
@@ -36,6 +37,8 @@ FILE can also be a JSON array. To load a CSV or TSV table, use --topic:
 pub(super) struct Load {
     /// A file of JSON lines or a table, plain or gzip. Use - for standard input.
     file: PathBuf,
+    #[command(flatten)]
+    encoding: EncodingArgument,
     /// Updates per second. By default, load as fast as the cluster accepts them.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
@@ -142,6 +145,7 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
     let progress = output::progress_in_file(size(&load.file), &acknowledged, "updates");
     let findings = Findings::default();
     let options = ReadOptions {
+        encoding: load.encoding.encoding,
         table: load.table.options(),
         is_typed: load.lines.typed,
         removes: load.lines.removals,

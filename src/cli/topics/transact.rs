@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use crate::encoding::{EncodingArgument, with_advice};
 use crate::failure::Failure;
 use crate::output;
 use crate::profile::{ProfileArguments, watched};
@@ -14,7 +15,7 @@ use quorate_client::{
     Client, Detail, ErrorCode, Fetch, ReadLevel, RequestError, TopicPath, TopicType, Transaction,
     TransactionDocument,
 };
-use quorate_runtime::config::text_file;
+use quorate_runtime::config::text_file::{self, Encoding, NotText};
 use quorate_runtime::supervisor::ExitCode;
 
 /// A document in UTF-16 has up to twice as many bytes as in UTF-8.
@@ -34,6 +35,8 @@ The exit code is 1 if the cluster refuses the transaction, and 2 if the file is 
 pub(super) struct Transact {
     /// A JSON file with the steps. Use - for standard input.
     file: PathBuf,
+    #[command(flatten)]
+    encoding: EncodingArgument,
     /// Print one JSON object. For a refused transaction, it has the error code and the failing step.
     #[arg(long)]
     json: bool,
@@ -45,8 +48,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let file = Some(transact.file.as_path()).filter(|file| *file != Path::new("-"));
     let name = file.map_or_else(|| "standard input".to_owned(), |file| file.display().to_string());
-    let text =
-        read(file).map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    let text = read(file, transact.encoding.encoding)
+        .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     let invalid = |error| Failure::usage(format!("{name}: {error}"));
     let document = TransactionDocument::parse(&text).map_err(invalid)?;
     let applying = async |client: &Client| {
@@ -66,7 +69,7 @@ pub(super) async fn run(
 }
 
 /// Reads the text of a file, or of standard input.
-fn read(file: Option<&Path>) -> anyhow::Result<String> {
+fn read(file: Option<&Path>, encoding: Option<&'static Encoding>) -> anyhow::Result<String> {
     let input: Box<dyn Read> = match file {
         Some(file) => Box::new(File::open(file)?),
         None => Box::new(io::stdin()),
@@ -77,7 +80,10 @@ fn read(file: Option<&Path>) -> anyhow::Result<String> {
         bytes.len() <= FILE_BYTES_MAX,
         "it is too large for a transaction; split it, or use `quorate topics load`"
     );
-    Ok(text_file::decode(bytes)?)
+    text_file::decode(bytes.as_slice(), encoding).map_err(|error| match NotText::of(&error) {
+        Some(text) => anyhow::Error::msg(with_advice(&text)),
+        None => error.into(),
+    })
 }
 
 /// Looks up the types that the document omits. A topic that the principal may not read has no known type.

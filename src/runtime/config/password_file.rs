@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::error::ConfigError;
-use super::text_file::decode;
+use super::text_file::read_text;
 
 /// The password in a file: its only line, which is not empty. One line break at the end does not
 /// belong to it. `key` is the setting that names the file.
@@ -12,13 +12,7 @@ use super::text_file::decode;
 /// [`ConfigError::ReadNamed`] or [`ConfigError::PasswordFile`], naming key and file.
 pub fn read_password(key: &'static str, path: &Path) -> Result<String, ConfigError> {
     let unread = |source| ConfigError::ReadNamed { key, path: path.to_owned(), source };
-    let bytes = std::fs::read(path).map_err(unread)?;
-    // A byte order mark before UTF-8 stays: passwords have been set from such files, mark included.
-    let text = match String::from_utf8(bytes) {
-        Ok(text) if !text.contains('\0') => text,
-        Ok(text) => decode(text.into_bytes()).map_err(|error| unread(error.into()))?,
-        Err(error) => decode(error.into_bytes()).map_err(|error| unread(error.into()))?,
-    };
+    let text = read_text(path).map_err(unread)?;
     let line = text.strip_suffix('\n').unwrap_or(&text);
     let line = line.strip_suffix('\r').unwrap_or(line);
     let wrong = |found| ConfigError::PasswordFile { key, path: path.to_owned(), found };
@@ -43,11 +37,12 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             read_password("password_file", &path).map_err(|error| error.to_string())
         };
-        for text in ["geheim ", "geheim \n", "geheim \r\n"] {
+        for text in ["geheim ", "geheim \n", "geheim \r\n", "\u{feff}geheim \r\n"] {
             assert_eq!(read(text).as_deref(), Ok("geheim "));
         }
         for (text, words) in [
             ("", "is empty"),
+            ("g\0e\0", "save the file as UTF-8"),
             ("\n", "is empty"),
             ("geheim\n\n", "has several lines"),
             ("geheim\n# since November\n", "has several lines"),

@@ -229,9 +229,13 @@ mod tests {
 
     #[test]
     fn a_misspelt_level_is_no_filter() {
-        for good in
-            ["info", "DEBUG", "off", "info,quorate_replication::peer=debug", "warn,[session{id=7}]=trace"]
-        {
+        for good in [
+            "info",
+            "DEBUG",
+            "off",
+            "info,quorate_replication::peer=debug",
+            "warn,[session{id=7}]=trace",
+        ] {
             check_filter(good).unwrap();
         }
         for (wrong, words) in [

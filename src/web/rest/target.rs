@@ -196,7 +196,9 @@ mod tests {
         );
         assert!(read("limit=many").unwrap().one::<u32>("limit").is_err());
         assert!(read("").unwrap().selector().is_err());
-        for wrong in ["selector=a", "select=%", "select=%FF", "=", &"limit=1&".repeat(PARAMETERS_MAX + 1)] {
+        for wrong in
+            ["selector=a", "select=%", "select=%FF", "=", &"limit=1&".repeat(PARAMETERS_MAX + 1)]
+        {
             assert!(read(wrong).is_err(), "{wrong:.20}");
         }
         assert_eq!(Parameters::read(None, &[]), Ok(Parameters::default()));

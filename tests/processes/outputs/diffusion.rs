@@ -221,7 +221,10 @@ fn other_encodings_are_read_or_refused_by_cause() {
         |text| format!("\u{feff}{text}").into(),
         |text| text.replace('\n', "\r\n").into(),
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        |text| text.replace("UTF-8", "UTF-16").encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        |text| {
+            let text = format!("\u{feff}{}", text.replace("UTF-8", "UTF-16"));
+            text.encode_utf16().flat_map(u16::to_be_bytes).collect()
+        },
     ];
     let expected = Server::of("5").import();
     for encode in encodings {
@@ -234,9 +237,12 @@ fn other_encodings_are_read_or_refused_by_cause() {
         |name| Server::of("5").with("Replication.xml", |text| latin(&text.replace("UTF-8", name)));
     assert_eq!(declared("iso-8859-1").import(), expected);
     declared("UTF-8").is_refused("Replication.xml: line 7", "not UTF-8");
-    declared("KOI8-R").is_refused("Replication.xml: line 1", "KOI8-R");
+    declared("IBM037").is_refused("Replication.xml: line 1", "IBM037");
     let store = Server::of("6").with("Security.store", |text| latin(&text));
     store.is_refused("Security.store: line 9", "not UTF-8");
+    let unmarked =
+        |text: String| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_be_bytes).collect() };
+    Server::of("6").with("Security.store", unmarked).is_refused("Security.store: line 1", "NUL");
 }
 
 #[test]

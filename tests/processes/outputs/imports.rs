@@ -111,10 +111,12 @@ fn pipes_and_tables_are_loaded() {
         "load /dev/stdin <lines.ndjson",
         "load lines-of-two-files.ndjson.gz",
         "load - <lines-utf16.ndjson",
+        "load <(iconv -f UTF-8 -t UTF-16BE lines.ndjson) --encoding utf-16be",
+        "load <(tr '\\n' '\\r' <tabs.tsv) --topic 'prices/{city}/{article no}'",
         "load array.json",
         "load page.json",
         "load tabs-utf16.txt --topic 'prices/{city}/{article no}'",
-        "load code-page.csv --topic 'prices/{city}/{article no}'",
+        "load code-page.csv --encoding windows-1252 --topic 'prices/{city}/{article no}'",
         "load <(iconv -f WINDOWS-1252 -t UTF-8 code-page.csv) --topic 'prices/{city}/{article no}'",
     ] {
         let report: Value =
@@ -228,6 +230,10 @@ fn refusals_name_their_remedy() {
         ("set a 2 --add int64", "type: the topic has json, and you specified int64"),
         ("set b 2 --add json --property TTL=3s", "'REMOVAL=when no updates for"),
         (load, "--slash _"),
+        (r"load <(printf 'i\xe4\n') --topic '{id}'", "--encoding windows-1252"),
+        (r"load <(printf 'i\0d\0') --topic '{id}'", "--encoding utf-16le"),
+        ("load code-page.csv --encoding ansi", "WHATWG"),
+        ("transact code-page.csv", "line 3 is not UTF-8"),
     ] {
         let printed = run(&cluster, &format!("! quorate topics {command} 2>&1"));
         assert!(printed.contains(expected) && !printed.contains("sent 0"), "{printed}");

@@ -131,19 +131,31 @@ fn the_next_steps_end_with_the_rules_and_have_the_files_that_they_need() {
 #[test]
 fn files_from_other_editors_give_the_same_rules() {
     let expected = Broker::new().import();
-    let forms: [fn(String) -> Vec<u8>; 6] = [
+    let forms: [fn(String) -> Vec<u8>; 5] = [
         |text| text.replace('\n', "\r\n").into_bytes(),
         |text| text.replace('\n', "\r").into_bytes(),
         |text| format!("\u{feff}{text}").into_bytes(),
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         |text| text.replace(' ', "\t").replace('\n', " \n").into_bytes(),
-        |text| [text.as_bytes(), b"# Z\xfcrich".as_slice()].concat(),
     ];
     for (number, form) in forms.into_iter().enumerate() {
         let broker = FILES.into_iter().fold(Broker::new(), |broker, file| broker.with(file, form));
         let Imported { settings, rules, notes } = broker.import();
         assert_eq!((&settings, &notes), (&expected.settings, &expected.notes), "{number}");
         assert_eq!(rules, expected.rules, "{number}");
+    }
+}
+
+#[test]
+fn a_file_in_a_code_page_is_refused() {
+    for file in FILES {
+        let broker = Broker::new()
+            .with(file, |text| [b"#\n# Z\xfcrich\n".as_slice(), text.as_bytes()].concat());
+        let output = broker.run();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{file}: {error}");
+        let expected = "line 2 is not UTF-8: it has the byte 0xfc; save the file as UTF-8";
+        assert!(error.contains(file) && error.contains(expected), "{file}: {error}");
     }
 }
 
@@ -253,8 +265,7 @@ fn a_broker_without_listeners_stays_local_and_its_openness_is_listed() {
 fn users_that_cannot_be_imported_are_listed_without_their_passwords() {
     let broker = Broker::new().with("passwd", |text| {
         let text = text.replace("pump:", "admin:").replace("door:$6$", "door:$7$999999$");
-        let hash = text.lines().find_map(|line| line.strip_prefix("dashboard:")).unwrap();
-        [text.as_bytes(), b"ann:secret\nsecret\nzo\xeb:".as_slice(), hash.as_bytes()].concat()
+        text + "ann:secret\nsecret\n"
     });
     let imported = broker.import();
     assert_eq!(
@@ -267,7 +278,6 @@ fn users_that_cannot_be_imported_are_listed_without_their_passwords() {
         "3 the user \"door\" is left out",
         "4 the user \"ann\" is left out",
         "5 the line is left out",
-        "6 the user \"zoë\" is left out",
     ];
     assert_eq!(listed.collect::<Vec<_>>(), expected);
 }

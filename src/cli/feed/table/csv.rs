@@ -1,18 +1,18 @@
 //! Rows of a table in CSV or TSV, each with its line.
 
-use std::io::{self, BufRead, Read as _};
+use std::io;
 
-use csv_core::{ReadRecordResult, Reader, ReaderBuilder, Terminator};
+use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 
 use super::LINE_BYTES_MAX;
-use quorate_runtime::config::text_file::{NotText, not_utf8};
+use super::lines::{Lines, is_line_end};
 
 const QUOTE_ADVICE: &str = "inside a quoted cell, write a quote twice; if the file does not quote its cells, pass --no-quotes";
 
 /// A row that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RowProblem {
-    /// The operating system refused, or a compressed file is damaged.
+    /// The operating system refused, a compressed file is damaged, or the text has another encoding.
     #[error("{0}")]
     Io(#[from] io::Error),
     /// A cell has no end.
@@ -24,9 +24,6 @@ pub(crate) enum RowProblem {
     /// One line is over the limit.
     #[error("longer than {LINE_BYTES_MAX} bytes")]
     TooLong,
-    /// In a code page.
-    #[error("{0}")]
-    Text(NotText),
 }
 
 /// How a table separates its cells.
@@ -73,7 +70,7 @@ impl Dialect {
     /// Whether the multi-line cells of a row contain the delimiters of a whole row. Two stray quotes can join rows into
     /// valid CSV, and this is their only trace.
     pub(super) fn may_hide_rows(self, cells: &[String], columns: usize) -> bool {
-        let multiline = cells.iter().filter(|cell| cell.contains('\n'));
+        let multiline = cells.iter().filter(|cell| cell.contains(['\r', '\n']));
         let hidden = multiline.map(|cell| cell.matches(char::from(self.delimiter)).count());
         hidden.reduce(|sum, more| sum + more).is_some_and(|hidden| hidden + 1 >= columns)
     }
@@ -96,18 +93,15 @@ impl Row {
 
 /// The rows below a table's head.
 pub(super) struct Rows {
-    text: Box<dyn BufRead + Send>,
-    /// Lines that have been read, with those of the head.
-    read: u64,
+    lines: Lines,
     dialect: Dialect,
     parser: Parser,
     bytes: Vec<u8>,
 }
 
 impl Rows {
-    /// Rows of a text of which `read` lines have been read before.
-    pub(super) fn new(text: Box<dyn BufRead + Send>, dialect: Dialect, read: u64) -> Self {
-        Self { text, read, dialect, parser: Parser::new(dialect), bytes: Vec::new() }
+    pub(super) fn new(lines: Lines, dialect: Dialect) -> Self {
+        Self { lines, dialect, parser: Parser::new(dialect), bytes: Vec::new() }
     }
 
     /// The next row, which may have several lines; none after the last.
@@ -115,28 +109,18 @@ impl Rows {
     /// # Errors
     /// [`RowProblem`] with the line on which the row begins.
     pub(super) fn next(&mut self) -> Result<Option<Row>, (u64, RowProblem)> {
-        let Self { text, parser, bytes, .. } = self;
+        let Self { lines, parser, bytes, .. } = self;
         bytes.clear();
         parser.begin();
-        let line = self.read + 1;
+        let line = lines.read() + 1;
         let failed = |problem| (line, problem);
         loop {
-            let begin = bytes.len();
-            let most = (LINE_BYTES_MAX + 1).saturating_sub(begin) as u64;
-            let read = text.by_ref().take(most).read_until(b'\n', bytes);
-            let read = read.map_err(|error| failed(error.into()))?;
-            if read == 0 && begin == 0 {
+            let is_first = bytes.is_empty();
+            let added = lines.append(bytes).map_err(failed)?;
+            if added.is_empty() {
                 return Ok(None);
             }
-            if begin == 0 && bytes.len() > LINE_BYTES_MAX {
-                return Err(failed(RowProblem::TooLong));
-            }
-            if read == 0 || bytes.len() > LINE_BYTES_MAX {
-                return Err(failed(RowProblem::OpenQuote));
-            }
-            self.read += 1;
-            let added = bytes.get(begin..).unwrap_or_default();
-            if begin == 0 && added.trim_ascii().is_empty() {
+            if is_first && added.trim_ascii().is_empty() {
                 // The parser passes over empty lines.
                 return Ok(Some(Row { line, cells: Vec::new() }));
             }
@@ -144,13 +128,7 @@ impl Rows {
                 if self.dialect.has_stray_quote(bytes) {
                     return Err(failed(RowProblem::StrayQuote));
                 }
-                let cells = parser.cells().map_err(|at| {
-                    // Quotes are left out of the cells, so the place is looked for in the line itself.
-                    let at =
-                        std::str::from_utf8(bytes).map_or_else(|error| error.valid_up_to(), |_| at);
-                    failed(RowProblem::Text(not_utf8(bytes, at, line)))
-                })?;
-                return Ok(Some(Row { line, cells }));
+                return Ok(Some(Row { line, cells: parser.cells() }));
             }
         }
     }
@@ -159,9 +137,9 @@ impl Rows {
 /// The cells of a text in this dialect; none if it is not exactly one row.
 pub(super) fn cells(text: &[u8], dialect: Dialect) -> Option<Vec<String>> {
     let mut parser = Parser::new(dialect);
-    let mut lines = text.split_inclusive(|byte| *byte == b'\n');
+    let mut lines = text.split_inclusive(is_line_end);
     let is_one_row = lines.any(|line| parser.feed(line)) && lines.next().is_none();
-    is_one_row.then(|| parser.cells().ok()).flatten()
+    is_one_row.then(|| parser.cells())
 }
 
 /// Takes a row line by line.
@@ -175,11 +153,8 @@ struct Parser {
 
 impl Parser {
     fn new(dialect: Dialect) -> Self {
-        let csv = ReaderBuilder::new()
-            .delimiter(dialect.delimiter)
-            .quoting(dialect.has_quotes)
-            .terminator(Terminator::Any(b'\n'))
-            .build();
+        let csv =
+            ReaderBuilder::new().delimiter(dialect.delimiter).quoting(dialect.has_quotes).build();
         Self { csv, bytes: Vec::new(), filled: 0, ends: Vec::new(), cells: 0 }
     }
 
@@ -203,30 +178,20 @@ impl Parser {
             matches!(result, ReadRecordResult::Record)
         };
         // The last line may have no end.
-        parse(line) || !line.ends_with(b"\n") && parse(b"\n")
+        parse(line) || !line.last().is_some_and(is_line_end) && parse(b"\n")
     }
 
     /// The cells of a whole row.
-    ///
-    /// # Errors
-    /// The place of a byte that is not UTF-8.
-    fn cells(&self) -> Result<Vec<String>, usize> {
+    fn cells(&self) -> Vec<String> {
         let mut begin = 0;
         let ends = self.ends.iter().take(self.cells);
         let cells = ends.map(|end| {
             let cell = self.bytes.get(begin..*end).unwrap_or_default();
-            let text = std::str::from_utf8(cell).map_err(|error| begin + error.valid_up_to())?;
             begin = *end;
-            Ok(text.to_owned())
+            // Nothing is replaced: the input is valid UTF-8, and the parser cuts it only at ASCII characters.
+            String::from_utf8_lossy(cell).into_owned()
         });
-        let mut cells = cells.collect::<Result<Vec<_>, usize>>()?;
-        // Of the line's end on Windows.
-        if let Some(last) = cells.last_mut()
-            && last.ends_with('\r')
-        {
-            last.pop();
-        }
-        Ok(cells)
+        cells.collect()
     }
 }
 
@@ -241,9 +206,8 @@ mod tests {
 
     fn rows(text: &'static [u8]) -> Result<Found, (u64, String)> {
         let mut rows = Rows::new(
-            Box::new(Cursor::new(text)),
+            Lines::new(Box::new(Cursor::new(text))),
             Dialect { delimiter: b';', has_quotes: true },
-            0,
         );
         let mut found = Vec::new();
         while let Some(row) = rows.next().map_err(|(line, problem)| (line, problem.to_string()))? {
@@ -273,7 +237,5 @@ mod tests {
     fn damaged_rows_are_named_by_their_line() {
         let (line, problem) = rows(b"a;b\n1;\"2\n3;4\n").unwrap_err();
         assert!(line == 2 && problem.contains("not closed"), "{line}: {problem}");
-        let (_, problem) = rows(b"a;b\n1;M\xfcnchen\n").unwrap_err();
-        assert!(problem.contains("line 2") && problem.contains("0xfc"), "{problem}");
     }
 }

@@ -1,17 +1,16 @@
 //! The header of a table. It is the first row that has the columns of the template, so titles above it do no harm. The same
 //! columns tell which character separates cells.
 
-use std::io::{BufRead, Read as _};
-
 use super::csv::{self, Dialect, Quoting, RowProblem};
-use super::{LINE_BYTES_MAX, TableProblem, Template};
+use super::lines::Lines;
+use super::{TableProblem, Template};
 
 /// The name for an unnamed first column, in which pandas and R write their row labels.
 const INDEX: &str = "index";
 /// Rows in which the head is looked for.
 const HEAD_ROWS_MAX: usize = 20;
 /// What divides cells, the most usual first.
-pub(super) const DELIMITERS: [u8; 3] = *b",;\t";
+const DELIMITERS: [u8; 3] = *b",;\t";
 
 /// The names of the columns.
 #[derive(Debug, Clone)]
@@ -21,31 +20,28 @@ pub(super) struct Head {
     pub(super) dialect: Dialect,
     /// Whether the first column had no name, and is now called [`INDEX`].
     pub(super) has_index: bool,
-    /// Lines up to its end.
-    pub(super) read: u64,
 }
 
 impl Head {
     /// Reads up to the first row that has the columns of a template.
     pub(super) fn find(
-        text: &mut dyn BufRead,
+        lines: &mut Lines,
         template: &Template,
         has_quotes: bool,
     ) -> Result<Self, (u64, TableProblem)> {
-        let (mut read, mut widest) = (0, None::<Self>);
+        let mut widest = None::<Self>;
         let mut delimiters = DELIMITERS.to_vec();
         for _ in 0..HEAD_ROWS_MAX {
-            let line = read + 1;
-            let row = head_row(text, &mut read, has_quotes.then_some(&delimiters[..]));
+            let line = lines.read() + 1;
+            let row = head_row(lines, has_quotes.then_some(&delimiters[..]));
             let row = row.map_err(|problem| (line, problem.into()))?;
             if row.is_empty() {
                 break;
             }
-            if has_return_outside_of_quotes(row.trim_ascii()) {
-                return Err((line, TableProblem::LineEnds));
-            }
             // A line for the spreadsheet, which does not show it.
-            if let Some([delimiter, ..]) = row.trim_ascii_start().strip_prefix(b"sep=") {
+            if let Some([delimiter, ..]) = row.trim_ascii_start().strip_prefix(b"sep=")
+                && delimiter.is_ascii()
+            {
                 delimiters = vec![*delimiter];
                 continue;
             }
@@ -55,7 +51,7 @@ impl Head {
                 let mut columns: Vec<_> = cells.iter().map(|cell| cell.trim().to_owned()).collect();
                 let is_blank = columns.iter().all(String::is_empty);
                 let has_index = line == 1 && name_index(&mut columns);
-                (!is_blank).then_some(Self { line, columns, dialect, has_index, read })
+                (!is_blank).then_some(Self { line, columns, dialect, has_index })
             });
             let heads: Vec<Self> = heads.collect();
             let fitting = heads.iter().filter(|head| head.missing(template).is_none());
@@ -73,7 +69,7 @@ impl Head {
                 }
             }
         }
-        let widest = widest.ok_or_else(|| (read.max(1), TableProblem::Empty))?;
+        let widest = widest.ok_or_else(|| (lines.read().max(1), TableProblem::Empty))?;
         let column = widest.missing(template).unwrap_or_default().to_owned();
         let columns = widest.names().cloned().collect();
         Err((widest.line, TableProblem::NoColumn { flag: "--topic", column, columns }))
@@ -113,30 +109,18 @@ pub(super) fn place(columns: &[String], name: &str) -> Option<usize> {
 
 /// A row whose delimiter is not known yet. A name can have several lines if it is quoted, at the start of the row or after
 /// one of `quotes_after`.
-fn head_row(
-    text: &mut dyn BufRead,
-    lines: &mut u64,
-    quotes_after: Option<&[u8]>,
-) -> Result<Vec<u8>, RowProblem> {
+fn head_row(lines: &mut Lines, quotes_after: Option<&[u8]>) -> Result<Vec<u8>, RowProblem> {
     let (mut row, mut quoting) = (Vec::new(), Quoting::CellStart);
     loop {
-        let begin = row.len();
-        let most = LINE_BYTES_MAX.saturating_sub(begin) as u64;
-        if (&mut *text).take(most).read_until(b'\n', &mut row)? == 0 {
-            return if begin == 0 { Ok(row) } else { Err(RowProblem::OpenQuote) };
-        }
-        *lines += 1;
+        let is_continued = !row.is_empty();
+        let added = lines.append(&mut row)?;
         if let Some(delimiters) = quotes_after {
-            quoting = quoting.after(row.get(begin..).unwrap_or_default(), delimiters);
+            quoting = quoting.after(added, delimiters);
         }
         match quoting {
             Quoting::Open => {}
-            Quoting::Stray if begin > 0 => return Err(RowProblem::StrayQuote),
+            Quoting::Stray if is_continued => return Err(RowProblem::StrayQuote),
             _ => return Ok(row),
         }
     }
-}
-
-fn has_return_outside_of_quotes(row: &[u8]) -> bool {
-    row.split(|byte| *byte == b'"').step_by(2).any(|outside| outside.contains(&b'\r'))
 }

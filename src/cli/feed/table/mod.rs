@@ -3,21 +3,21 @@
 mod cell;
 mod csv;
 mod head;
-mod legacy;
+mod lines;
 mod number;
 mod template;
 #[cfg(test)]
 mod tests;
 
 use std::cell::Cell;
-use std::io::{BufRead, BufReader};
+use std::io::BufRead;
 
 use serde_json::Value;
 
 use self::cell::{CellProblem, CellType, Decimal};
 use self::csv::{Row, Rows};
 use self::head::{Head, place};
-use self::legacy::Converted;
+use self::lines::Lines;
 use self::number::{may_be_address_or_list, shows_thousands};
 use self::template::PathProblem;
 use super::findings::{Findings, Inferred, Subject};
@@ -65,9 +65,6 @@ pub(crate) enum TableProblem {
         /// Which.
         column: String,
     },
-    /// The first line has a different line end than the header.
-    #[error("only some lines end with a carriage return alone; convert them: tr '\\r' '\\n'")]
-    LineEnds,
     /// There is nothing.
     #[error("the table has no rows")]
     Empty,
@@ -152,8 +149,8 @@ impl Table {
         ReadOptions { ignored, findings, .. }: &ReadOptions,
     ) -> Result<Self, (u64, TableProblem)> {
         let TableOptions { template, columns, has_quotes, is_text, decimal } = options;
-        let mut text = Box::new(BufReader::new(Converted::new(text, has_quotes, findings.clone())));
-        let head = Head::find(&mut text, &template, has_quotes)?;
+        let mut lines = Lines::new(text);
+        let head = Head::find(&mut lines, &template, has_quotes)?;
         let mut names: Vec<&String> = head.names().collect();
         names.sort_unstable();
         if let Some([name, _]) = names.array_windows().find(|[one, other]| one == other) {
@@ -181,7 +178,7 @@ impl Table {
             None if head.dialect.delimiter == b',' => Decimal::ProbablyPoint,
             None => Decimal::Unknown,
         };
-        let rows = Rows::new(text, head.dialect, head.read);
+        let rows = Rows::new(lines, head.dialect);
         let has_thousands = vec![Cell::new(false); readings.len()];
         let findings = findings.clone();
         Ok(Self { rows, head, readings, has_thousands, template, decimal, findings })

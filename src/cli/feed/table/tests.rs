@@ -97,7 +97,7 @@ fn what_is_wrong_is_named_with_its_line() {
         ("", "line 1: the table has no rows"),
         ("\n\nTown,price\nBerlin,5\n", "line 3: the table has no column \"city\""),
         ("Town,price\nBerlin,5\n", "its columns are [\"Town\", \"price\"]"),
-        ("title\ncity,price\rBonn,5\r", "line 2: only some lines end with a carriage return"),
+        ("title\r\ncity,price\rBonn,5\nBerlin\r", "line 4: the row has 1 cells"),
         ("city,price,price\nBerlin,5,6\n", "line 1: two columns have the name \"price\""),
         ("city,price\nBerlin\n", "line 2: the row has 1 cells, and the table has 2 columns"),
         ("city,price\nBerlin,1,5\n", "line 2: the row has 3 cells"),
@@ -105,6 +105,7 @@ fn what_is_wrong_is_named_with_its_line() {
         ("city,price\nBerlin,5\n,6\n", "line 3: the cell in the column \"city\" is empty"),
         ("city,price\nBerlin/Mitte,5\n", "line 2: \"Berlin/Mitte\""),
         ("city,price\nBerlin,\"5\nKöln,6\n", "line 2: a quote that opens"),
+        ("city,price\r\nBerlin,\"5\r\n", "line 2: a quote that opens"),
     ] {
         let refused = read(table, "shop/{city}").unwrap_err();
         assert!(refused.contains(expected), "{refused}");
@@ -191,19 +192,16 @@ fn lines_may_end_with_a_carriage_return() {
             assert_eq!(read(&table, "{id}").unwrap(), expected, "{table:?}");
         }
     }
-    assert!(read("id,a\nx,\"1\r2\"\n", "{id}").unwrap().contains(r#""1\r2""#));
+    for (end, escaped) in [("\r", r"\r"), ("\n", r"\n"), ("\r\n", r"\r\n")] {
+        let rows = read(&format!("id,a{end}x,\"1{end}2{end}\"{end}y,3"), "{id}").unwrap();
+        assert!(rows.contains(&format!("\"1{escaped}2{escaped}\"}}\n5 y ")), "{rows}");
+    }
 }
 
 #[test]
-fn windows_1252_is_read_and_reported() {
-    let (rows, warnings) =
-        load(b"id;Gr\xf6\xdfe\r\nBonn;a\r\nK\xf6ln;\x80\x96\x9f\r\n", options("{id}")).unwrap();
-    assert!(rows.ends_with("3 Köln {\"id\":\"Köln\",\"Größe\":\"€–Ÿ\"}\n"), "{rows}");
-    assert!(
-        warnings[0].contains(r#"Windows-1252 ("Größe" in line 1, "Köln" in line 3)"#),
-        "{warnings:?}"
-    );
-    for damaged in [&b"id\nK\xc3\xb6ln\nK\xf6ln\n"[..], b"id\nBonn\nM\x81nchen\n"] {
-        assert!(load(damaged, options("{id}")).unwrap_err().starts_with("line 3"));
-    }
+fn a_row_has_a_limit() {
+    let long = "x".repeat(LINE_BYTES_MAX);
+    assert!(read(&format!("id,{long}"), "{id}").unwrap_err().starts_with("line 1: longer than"));
+    assert!(read(&format!("id\r{long}\r"), "{id}").unwrap_err().starts_with("line 2: longer than"));
+    assert!(read(&format!("id\n\"\n{long}\""), "{id}").unwrap_err().contains("not closed"));
 }

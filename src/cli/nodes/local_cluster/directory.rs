@@ -19,6 +19,7 @@ use anyhow::Context as _;
 use super::node_place::NodePlace;
 use crate::output;
 use quorate_domain::node::name::NodeName;
+use quorate_runtime::config::text_file::read_text;
 use quorate_transport::TlsError;
 use quorate_transport::certificate::{self, Pem};
 
@@ -103,8 +104,7 @@ fn web_toml(node: &NodePlace) -> String {
 /// The directories of earlier versions have no address for browsers: all nodes would use the same one.
 pub(super) fn add_web(node: &NodePlace) -> anyhow::Result<()> {
     let path = node.configuration();
-    let text =
-        fs::read_to_string(&path).with_context(|| format!("{} is not readable", path.display()))?;
+    let text = read_text(&path).with_context(|| format!("{} is not readable", path.display()))?;
     if toml::from_str::<toml::Table>(&text).is_ok_and(|table| !table.contains_key("web")) {
         fs::write(&path, format!("{}\n{}", text.trim_end(), web_toml(node)))
             .with_context(|| format!("cannot write {}", path.display()))?;
@@ -114,7 +114,7 @@ pub(super) fn add_web(node: &NodePlace) -> anyhow::Result<()> {
 
 /// Whether the node's file has this setting. The node itself reports a file that cannot be read.
 pub(super) fn has_setting(node: &NodePlace, section: &str, key: &str) -> bool {
-    let text = fs::read_to_string(node.configuration()).unwrap_or_default();
+    let text = read_text(node.configuration()).unwrap_or_default();
     let table = toml::from_str::<toml::Table>(&text).unwrap_or_default();
     table.get(section).and_then(|section| section.get(key)).is_some()
 }

@@ -71,7 +71,7 @@ pub(super) fn place(dir: &Path, plan: Plan, k: u16) -> NodePlace {
         SocketAddr::from((Ipv4Addr::LOCALHOST, plan.base_port + k * PORTS_PER_NODE + offset))
     };
     let ([client, peer, http, web, mqtt], dir) = ([0, 1, 2, 3, 4].map(at), dir.join(&name));
-    let settings = std::fs::read_to_string(dir.join("node.toml")).ok();
+    let settings = quorate_runtime::config::text_file::read_text(&dir.join("node.toml")).ok();
     let mqtt = settings.is_none_or(|text| text.contains("[mqtt]")).then_some(mqtt);
     NodePlace { dir, name, client, peer, http, web, mqtt }
 }

@@ -6,7 +6,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use quorate_cli::failure::Failure;
-use quorate_runtime::config::text_file;
+use quorate_runtime::config::text_file::{self, Encoding};
 
 const IMPORTED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
@@ -36,17 +36,17 @@ impl Source {
             }
             Ok(bytes) => bytes,
         };
-        let text = match declared_encoding(&bytes).filter(|_| !bytes.is_ascii()).as_deref() {
-            None | Some("UTF-8" | "UTF8") => {
-                text_file::decode(bytes).map_err(|error| place.refuse(error))?
-            }
-            Some("ISO-8859-1" | "LATIN1") => bytes.into_iter().map(char::from).collect(),
-            Some(other) => {
-                return Err(place.refuse(format!(
-                    "line 1 declares the encoding {other:?}; save and declare the file as UTF-8"
-                )));
-            }
-        };
+        let declared = declared_encoding(&bytes).filter(|_| !bytes.is_ascii()).map(|label| {
+            // A declaration that can be read as ASCII is not in UTF-16, whatever it says.
+            let encoding = Encoding::for_label_no_replacement(label.as_bytes());
+            encoding.map(Encoding::output_encoding).ok_or_else(|| {
+                place.refuse(format!(
+                    "line 1 declares the encoding {label:?}; save and declare the file as UTF-8"
+                ))
+            })
+        });
+        let text = text_file::decode(bytes.as_slice(), declared.transpose()?);
+        let text = text.map_err(|error| place.refuse(error))?;
         Ok(Some(Self { name, text: text.replace("\r\n", "\n").replace('\r', "\n") }))
     }
 
@@ -65,11 +65,11 @@ pub(super) fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The encoding in an XML declaration, in upper case. A byte order mark overrides it.
-fn declared_encoding(bytes: &[u8]) -> Option<String> {
+/// The encoding in an XML declaration. A byte order mark overrides it.
+fn declared_encoding(bytes: &[u8]) -> Option<&str> {
     let declaration = bytes.strip_prefix(b"<?xml")?.split(|byte| *byte == b'>').next()?;
     let (_, rest) = str::from_utf8(declaration).ok()?.split_once("encoding")?;
-    rest.split(['"', '\'']).nth(1).map(str::to_ascii_uppercase)
+    rest.split(['"', '\'']).nth(1)
 }
 
 /// The configuration files of a folder that are not among the `known`.

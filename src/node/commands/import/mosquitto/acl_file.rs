@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::files::{LATIN1, Line, first_word};
+use super::files::{Line, first_word};
 use super::grants::{Access, Filter, Rule};
 use super::password_file::User;
 use crate::commands::import::source::Place;
@@ -29,20 +29,14 @@ struct Entry {
 }
 
 impl AclFile {
-    pub(super) fn read(lines: &[Line], to: &mut Translation) -> anyhow::Result<Self> {
+    pub(super) fn read(lines: &[Line]) -> anyhow::Result<Self> {
         let mut acl = Self::default();
-        let mut of_nobody = Vec::new();
         let mut section = &mut acl.anonymous;
         for line in lines.iter().filter(|line| !line.text.starts_with('#')) {
             let (keyword, rest) = first_word(&line.text);
             let entries = match keyword {
                 "topic" if !rest.is_empty() => &mut *section,
                 "pattern" if !rest.is_empty() => &mut acl.patterns,
-                "user" if line.is_latin1 => {
-                    to.note(&line.place, format!("the topics of {rest:?} are left out"), LATIN1);
-                    section = &mut of_nobody;
-                    continue;
-                }
                 "user" if !rest.is_empty() => {
                     let user = acl.users.entry(rest.to_owned());
                     section = &mut user.or_insert_with(|| (line.place.clone(), Vec::new())).1;
@@ -61,9 +55,7 @@ impl AclFile {
                 }
             };
             let entry = Entry::of(line, keyword, rest)?;
-            if line.is_latin1 {
-                to.note(&line.place, format!("{:?} is left out", entry.topic), LATIN1);
-            } else if entries.len() < PATH_PERMISSIONS_MAX {
+            if entries.len() < PATH_PERMISSIONS_MAX {
                 entries.push(entry);
             } else {
                 return Err(line.place.refuse(format!(

@@ -7,6 +7,7 @@ use std::{fs, io};
 use super::files::{Installation, Line, first_word};
 use crate::commands::import::source::Place;
 use crate::commands::import::translation::Translation;
+use quorate_runtime::config::text_file::NotText;
 
 /// Options that belong to the listener before them.
 const OF_LISTENER: &str = "accept_protocol_versions bind_interface cafile capath certfile ciphers ciphers_tls1.3 \
@@ -172,6 +173,9 @@ impl ConfOption {
     /// The error for a file that the option names.
     pub(super) fn unreadable(&self, path: &Path, error: &io::Error) -> anyhow::Error {
         let (key, path) = (&self.key, path.display());
+        if NotText::of(error).is_some() {
+            return self.place.refuse(format!("cannot read {path}: {error}"));
+        }
         self.place.refuse(format!(
             "cannot read {path}: {error}; correct the path of {key}, or make the file readable"
         ))

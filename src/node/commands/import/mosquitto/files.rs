@@ -28,13 +28,7 @@ pub(super) struct Installation {
 pub(super) struct Line {
     pub(super) place: Place,
     pub(super) text: String,
-    /// It is not UTF-8. Mosquitto compares bytes, so no client can send a name from this line.
-    pub(super) is_latin1: bool,
 }
-
-/// The note on such a line.
-pub(super) const LATIN1: &str = "the line is not UTF-8, so it matches nothing in Mosquitto; to use it, convert the \
-    file with `iconv -f LATIN1 -t UTF-8`";
 
 impl Installation {
     pub(super) fn of(conf: &Path) -> Self {
@@ -75,16 +69,15 @@ impl Installation {
     }
 
     pub(super) fn lines(&self, path: &Path) -> io::Result<Vec<Line>> {
-        let mut bytes = source::bytes_of(path)?;
-        if text_file::is_wide(&bytes) {
-            bytes = text_file::decode(bytes)?.into_bytes();
-        }
-        let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
-        let end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
+        let text = text_file::decode(source::bytes_of(path)?.as_slice(), None)?;
+        let end = if text.contains('\n') { '\n' } else { '\r' };
         let file = self.name_of(path);
-        let lines = (1..).zip(bytes.split(|byte| *byte == end));
-        let lines = lines.filter(|(_, line)| !line.starts_with(b"#"));
-        let lines = lines.map(|(number, line)| Line::of(&file, number, line.trim_ascii()));
+        let lines = (1..).zip(text.split(end));
+        let lines = lines.filter(|(_, line)| !line.starts_with('#'));
+        let lines = lines.map(|(number, line)| Line {
+            place: Place::of_line(&file, number),
+            text: line.trim_ascii().to_owned(),
+        });
         Ok(lines.filter(|line| !line.text.is_empty()).collect())
     }
 
@@ -92,16 +85,6 @@ impl Installation {
     pub(super) fn name_of(&self, path: &Path) -> String {
         let path = path.strip_prefix(&self.dir).unwrap_or(path);
         path.to_string_lossy().replace(char::is_control, "?")
-    }
-}
-
-impl Line {
-    fn of(file: &str, number: usize, bytes: &[u8]) -> Self {
-        let (text, is_latin1) = match str::from_utf8(bytes) {
-            Ok(text) => (text.to_owned(), false),
-            Err(_) => (bytes.iter().copied().map(char::from).collect(), true),
-        };
-        Self { place: Place::of_line(file, number), text, is_latin1 }
     }
 }
 

@@ -64,7 +64,7 @@ fn accounts_of(
         None => Vec::new(),
     };
     let acl = match policy.acl_file {
-        Some(option) => Some(AclFile::read(&installation.read(option, to)?, to)?),
+        Some(option) => Some(AclFile::read(&installation.read(option, to)?)?),
         None => None,
     };
     if let Some(acl) = &acl {

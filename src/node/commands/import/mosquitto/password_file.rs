@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::files::{LATIN1, Line};
+use super::files::Line;
 use crate::commands::import::translation::Translation;
 use quorate_domain::limits::{PRINCIPAL_BYTES_MAX, PRINCIPALS_MAX};
 use quorate_domain::security::store::ADMINISTRATOR;
@@ -24,14 +24,12 @@ pub(super) fn read(lines: &[Line], to: &mut Translation) -> anyhow::Result<Vec<U
         };
         let (name, hash) = (name.trim_ascii(), rest.split(':').next().unwrap_or(rest).trim_ascii());
         // Versions of Mosquitto differ in which of the two passwords they accept.
-        if let Some(first) = places.insert((name, line.is_latin1), &line.place) {
+        if let Some(first) = places.insert(name, &line.place) {
             let problem =
                 format!("the user {name:?} is also at {first}; remove one of the two lines");
             return Err(line.place.refuse(problem));
         }
-        let obstacle =
-            if line.is_latin1 { Some(LATIN1.to_owned()) } else { obstacle_of(name, hash) };
-        match obstacle {
+        match obstacle_of(name, hash) {
             Some(why) => to.note(&line.place, format!("the user {name:?} is left out"), why),
             None => users.push(User { name: name.to_owned(), hash: hash.to_owned() }),
         }
