@@ -9,6 +9,7 @@ use quorate::domain::command::entry::{Payload, Proposal};
 use quorate::domain::command::{Command, OpenSession};
 use quorate::domain::id::{NodeId, Origin, SessionId};
 use quorate::domain::machine::Machine;
+use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::selector::{Selections, Selector};
 use quorate::domain::session::filter::{FilteredSession, SessionFilter};
 use quorate::domain::topic::path::TopicPath;
@@ -82,7 +83,7 @@ fn with_sessions(count: u64) -> Machine {
         };
         Proposal { origin: Origin::default(), command: Command::OpenSession(open).encode() }
     };
-    let mut machine = Machine::new();
+    let mut machine = Machine::at_level(FeatureLevel::NEWEST);
     for (entry, first) in (1..).zip((1..=count).step_by(100)) {
         let proposals = (first..first + 100).map(open).collect();
         machine.apply(entry, &Payload { log_time_ms: 0, wall_time_ms: 0, proposals });

@@ -22,6 +22,7 @@ use super::session::filter::FilteredSession;
 use super::session::record::Session;
 use super::trees::{SessionTree, SessionTrees};
 use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::legacy::Rules;
 use crate::node::backup::BackupRecord;
 use crate::removal::pass::Facts;
 use crate::session::table::SessionTable;
@@ -143,6 +144,13 @@ impl Configuration {
     #[must_use]
     pub fn feature_level(&self) -> FeatureLevel {
         self.feature_level
+    }
+
+    /// The rules by which the next command is applied.
+    #[must_use]
+    #[inline]
+    pub fn rules(&self) -> &'static Rules {
+        Rules::of(self.feature_level)
     }
 
     /// Who may connect and who may do what, and how that has changed.
@@ -295,7 +303,7 @@ impl Configuration {
         self.feature_level = self.feature_level.max(common.unwrap_or_default());
     }
 
-    /// Sets the level of a restored state.
+    /// Sets the level of a restored state or a new cluster.
     pub(crate) fn restore_feature_level(&mut self, level: FeatureLevel) {
         self.feature_level = level;
     }
@@ -330,7 +338,7 @@ impl Configuration {
         sessions: &'a SessionTable,
         wall_time_ms: u64,
     ) -> Facts<'a> {
-        let readers = (self.feature_level >= FeatureLevel::FAIR_SHARES).then(|| self.security());
+        let readers = self.rules().policies_count_only_readers.then(|| self.security());
         Facts { sessions, members: self.members(), wall_time_ms, readers }
     }
 

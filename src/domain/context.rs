@@ -2,15 +2,15 @@
 
 use super::effect::{Effect, Event};
 use super::id::{Index, Origin, Position};
+use super::legacy::Rules;
 use super::node::capacity::StateLimit;
-use super::node::feature_level::FeatureLevel;
 use super::outcome::{Outcome, Rejection};
 use super::work::Work;
 
 /// The result of a command.
 pub(super) type Decision = Result<Outcome, Rejection>;
 
-/// The command's index and sender, the time, and what all members can read.
+/// The command's index and sender, the time, and the rules that apply to it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Context {
     /// The command's index in the log.
@@ -20,8 +20,8 @@ pub(super) struct Context {
     pub(super) log_time_ms: u64,
     /// The leader's wall clock then, in milliseconds since 1970.
     pub(super) wall_time_ms: u64,
-    /// The cluster's feature level before the command.
-    pub(super) feature_level: FeatureLevel,
+    /// The rules of the cluster's feature level before the command.
+    pub(super) rules: &'static Rules,
     /// The limit of the state before the command's entry; none before a voter has reported its capacity.
     pub(super) state_limit: Option<StateLimit>,
     pub(super) work: Work,
@@ -34,17 +34,6 @@ impl Context {
     }
 }
 
-/// The work that each command begins with at a feature level.
-pub(super) fn work_at(level: FeatureLevel) -> Work {
-    if level >= FeatureLevel::PACED_WORK {
-        Work::PACED
-    } else if level >= FeatureLevel::BUDGETS {
-        Work::REFUSING
-    } else {
-        Work::UNLIMITED
-    }
-}
-
 /// The events of one command, appended to those of its entry.
 #[derive(Debug)]
 pub(super) struct Effects<'a> {
@@ -53,15 +42,15 @@ pub(super) struct Effects<'a> {
     before: usize,
     pub(super) index: Index,
     /// The cluster's, before the command.
-    pub(super) feature_level: FeatureLevel,
+    pub(super) rules: &'static Rules,
     ordinal: u32,
 }
 
 impl<'a> Effects<'a> {
     /// None yet.
     pub(super) fn new(events: &'a mut Vec<Event>, context: &Context) -> Self {
-        let &Context { index, feature_level, .. } = context;
-        Self { before: events.len(), events, index, feature_level, ordinal: 0 }
+        let &Context { index, rules, .. } = context;
+        Self { before: events.len(), events, index, rules, ordinal: 0 }
     }
 
     /// Appends an event.

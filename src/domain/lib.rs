@@ -11,7 +11,7 @@
 //! | modules | hold |
 //! |---|---|
 //! | `machine` | the whole state, the checks of all commands, snapshots |
-//! | `command`, `apply` | the table and the bytes of commands; one file for each |
+//! | `command`, `apply`, `legacy` | the table and the bytes of commands; one file for each; the rules of each feature level |
 //! | `configuration` | cluster identity, members, rules, collectors |
 //! | `collectors` | counts of sessions and topics for metrics |
 //! | `views`, `removal`, `fetch`, `trees`, `work_queue` | features that need topics, sessions and rights |
@@ -35,6 +35,7 @@ mod context;
 pub mod effect;
 pub mod fetch;
 mod hash;
+pub mod legacy;
 pub mod machine;
 pub mod node;
 pub mod outcome;

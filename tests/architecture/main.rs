@@ -9,6 +9,7 @@ mod checks;
 mod crates;
 mod generated;
 mod links;
+mod old_levels;
 mod planted;
 mod reference;
 mod rules;

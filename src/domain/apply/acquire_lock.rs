@@ -11,7 +11,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied, authorize_lock};
 use crate::session::locks::{Holder, LockScope, WRITER};
@@ -67,7 +66,6 @@ impl StoredCommand for AcquireLock {
 
 impl CommandRules for AcquireLock {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -118,8 +116,8 @@ pub(super) fn give_up_lock(
     name: &str,
     session: SessionId,
 ) -> bool {
-    let Effects { index, feature_level, .. } = *effects;
-    let Some(next) = sessions.release_lock(name, session, index, feature_level) else {
+    let passes_over = effects.rules.locks_pass_over_detached_sessions;
+    let Some(next) = sessions.release_lock(name, session, effects.index, passes_over) else {
         return false;
     };
     if let Some(session) = next {

@@ -13,7 +13,6 @@ use crate::effect::Effect;
 use crate::id::{NodeId, SessionId};
 use crate::limits::Limit;
 use crate::limits::NODE_NAME_BYTES_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::node::members::{Member, MemberRole};
 use crate::outcome::{Outcome, Rejection};
 use crate::topic::tree::TopicTree;
@@ -64,8 +63,6 @@ impl StoredCommand for AddMember {
 }
 
 impl InternalRules for AddMember {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("add the member {}", self.name)
     }

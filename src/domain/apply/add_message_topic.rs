@@ -12,7 +12,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::id::SessionId;
 use crate::limits::Limit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -62,7 +61,6 @@ impl StoredCommand for AddMessageTopic {
 
 impl CommandRules for AddMessageTopic {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         self.topic.target()

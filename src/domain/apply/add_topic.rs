@@ -11,7 +11,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{SessionId, TopicId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::removal::RemovalPolicy;
 use crate::removal::pass;
@@ -59,7 +58,6 @@ impl StoredCommand for AddTopic {
 
 impl CommandRules for AddTopic {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Path(&self.path, Access::Add(&self.specification))
@@ -88,7 +86,7 @@ impl AddTopic {
             }
             let (id, is_unset) = (topic.info().id, topic.value().is_none());
             join(topics, sessions, id, context)?;
-            if is_unset && context.feature_level >= FeatureLevel::BUDGETS {
+            if is_unset && context.rules.adding_adopts_message_topic {
                 // If a will has added it, it would otherwise be removed when that will is cancelled.
                 topics.of_messages_mut().remove(id);
             }
@@ -110,7 +108,7 @@ pub(super) fn add(
 ) -> Result<TopicId, Rejection> {
     let policy = policy_of(&specification);
     if policy.is_some()
-        && (context.feature_level < FeatureLevel::FAIR_SHARES || context.state_limit.is_none())
+        && (!context.rules.state_limit_bounds_policies || context.state_limit.is_none())
     {
         topics.removals().check_room()?;
     }
@@ -122,10 +120,11 @@ pub(super) fn add(
     let info = topics.add_by(path, specification, context.index, sessions.is_sender_end_user());
     let (id, session) = (info.id, context.origin.session);
     if let Some(policy) = policy {
-        // Older members remove all that a policy names.
-        let since =
-            if policy.target().is_some() { FeatureLevel::VIEWS } else { FeatureLevel::WORK_QUEUES };
-        let author = sessions.get(session).filter(|_| context.feature_level >= since);
+        let has_author = match policy.target() {
+            Some(_) => context.rules.targeted_policies_have_authors,
+            None => context.rules.all_policies_have_authors,
+        };
+        let author = sessions.get(session).filter(|_| has_author);
         let record =
             pass::first_record(&policy, session, author, context.index, context.log_time_ms);
         topics.removals_mut().insert(id, record);

@@ -10,7 +10,6 @@ use crate::command::samples::{self, Choices};
 use crate::context::Decision;
 use crate::id::{Index, Position, SessionId};
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::messaging::receipts::Receipts;
 use crate::session::table::SessionTable;
@@ -103,8 +102,6 @@ impl StoredCommand for AdvanceReceipts {
 }
 
 impl InternalRules for AdvanceReceipts {
-    const LEVEL: FeatureLevel = FeatureLevel::FLEETS;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("advance the receipts of {} sessions", self.advances.len())
     }
@@ -148,7 +145,7 @@ mod tests {
 
     #[test]
     fn only_plain_receipts_of_the_same_connection_advance_and_none_fall() {
-        let mut fixture = Fixture::of_level(FeatureLevel::FLEETS);
+        let mut fixture = Fixture::new();
         let at = Position::end_of_entry;
         let plain =
             |entry| Receipts { position: at(entry), sent: at(entry), ..Receipts::default() };

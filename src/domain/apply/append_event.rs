@@ -13,7 +13,6 @@ use crate::command::target::{Access, Target};
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -67,7 +66,6 @@ impl StoredCommand for AppendEvent {
 
 impl CommandRules for AppendEvent {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
 
     fn target(&self) -> Target<'_> {
         Target::Path(&self.path, Access::Append(&self.value))

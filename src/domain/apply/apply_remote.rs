@@ -14,7 +14,6 @@ use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{Index, Lineage, Position, SessionId, TopicId};
 use crate::limits::Limit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -221,7 +220,6 @@ impl StoredCommand for ApplyRemote {
 
 impl CommandRules for ApplyRemote {
     const SENDER: Sender = Sender::Cluster;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
 
     fn target(&self) -> Target<'_> {
         Target::Copies(&self.changes)
@@ -339,7 +337,7 @@ mod tests {
 
     /// A cluster that copies `paris` to `r/p`.
     fn fixture() -> (Fixture, Index) {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let mut definition = PutRemote::sample().definition;
         definition.branch = path("r/p");
         let put = Command::PutRemote(PutRemote { definition });
@@ -500,7 +498,7 @@ mod tests {
 
     #[test]
     fn reference_topics_do_not_take_a_branch_and_give_way_to_copies() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let specification = "map ?x// to r/p/<path(1)>".to_owned();
         let view = PutView { name: "v".to_owned(), specification };
         let (roles, session) = (vec!["ADMINISTRATOR".to_owned()], SessionId(4));
@@ -553,7 +551,7 @@ mod tests {
             });
             let input: Vec<u8> = bytes.take(1_000).collect();
             let mut choices = Choices::of(&input);
-            let mut fixture = Fixture::newest();
+            let mut fixture = Fixture::new();
             while !choices.have_run_out() {
                 let command = match choices.below(8) {
                     0 => Command::PutRemote(PutRemote::draw(&mut choices, ONE)),

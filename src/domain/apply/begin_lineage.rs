@@ -11,7 +11,6 @@ use crate::configuration::{ClusterIdentity, Configuration};
 use crate::context::{Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{Lineage, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::topic::tree::TopicTree;
 
@@ -47,8 +46,6 @@ impl StoredCommand for BeginLineage {
 }
 
 impl InternalRules for BeginLineage {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         "change the configuration".to_owned()
     }

@@ -32,6 +32,9 @@ pub struct BootstrapCluster {
     pub admin_password: String,
     /// Clients may connect without credentials.
     pub anonymous: bool,
+    /// The level at which the cluster begins. From [`FeatureLevel::OLDEST`] it rises only when all members have started, but
+    /// releases up to level 8 cannot read any other.
+    pub feature_level: FeatureLevel,
 }
 
 #[derive(Archive, Serialize)]
@@ -45,6 +48,12 @@ struct MemberV2 {
     node: u64,
     nonce: u64,
     name: String,
+}
+
+#[derive(Archive, Serialize)]
+struct BootstrapClusterV3 {
+    bootstrap: BootstrapClusterV2,
+    feature_level: u8,
 }
 
 #[derive(Archive, Serialize)]
@@ -66,12 +75,14 @@ struct BootstrapClusterV1 {
 }
 
 impl StoredCommand for BootstrapCluster {
-    const VERSION: u16 = 2;
+    const VERSION: u16 = 3;
 
     fn write(&self) -> Packed {
-        let Self { cluster, lineage, members, admin_password, anonymous } = self.clone();
+        let Self { cluster, lineage, members, admin_password, anonymous, feature_level } =
+            self.clone();
         let (cluster, lineage) = (cluster.0, lineage.0);
-        if members.values().all(|member| member.nonce == 0) {
+        let has_level = feature_level != FeatureLevel::OLDEST;
+        if !has_level && members.values().all(|member| member.nonce == 0) {
             let name =
                 |(node, member): (NodeId, Member)| NameV1 { node: node.0, name: member.name };
             let names = members.into_iter().map(name).collect();
@@ -86,7 +97,11 @@ impl StoredCommand for BootstrapCluster {
             name: member.name,
         };
         let members = members.into_iter().map(member).collect();
-        pack(2, &BootstrapClusterV2 { cluster, lineage, members, admin_password, anonymous })
+        let bootstrap = BootstrapClusterV2 { cluster, lineage, members, admin_password, anonymous };
+        match has_level {
+            true => pack(3, &BootstrapClusterV3 { bootstrap, feature_level: feature_level.0 }),
+            false => pack(2, &bootstrap),
+        }
     }
 
     fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
@@ -100,9 +115,19 @@ impl StoredCommand for BootstrapCluster {
                 members: names.map(founder).collect(),
                 admin_password: archive.admin_password.to_string(),
                 anonymous: archive.anonymous,
+                feature_level: FeatureLevel::OLDEST,
             });
         }
-        let archive: &ArchivedBootstrapClusterV2 = access(bytes)?;
+        let (archive, feature_level): (&ArchivedBootstrapClusterV2, _) = match version {
+            2 => (access(bytes)?, FeatureLevel::OLDEST),
+            _ => {
+                let ArchivedBootstrapClusterV3 { bootstrap, feature_level } = access(bytes)?;
+                (bootstrap, FeatureLevel(*feature_level))
+            }
+        };
+        if feature_level < FeatureLevel::OLDEST {
+            return Err(CommandError::Malformed);
+        }
         let members = archive.members.iter();
         let founder = |member: &ArchivedMemberV2| {
             founder(member.node.to_native(), member.nonce.to_native(), &member.name)
@@ -113,6 +138,7 @@ impl StoredCommand for BootstrapCluster {
             members: members.map(founder).collect(),
             admin_password: archive.admin_password.to_string(),
             anonymous: archive.anonymous,
+            feature_level,
         })
     }
 
@@ -125,6 +151,7 @@ impl StoredCommand for BootstrapCluster {
             members: [(samples::NODE, voter("n1")), (NodeId(0x12), voter("n2"))].into(),
             admin_password: "$argon2id$v=19$x".to_owned(),
             anonymous: true,
+            feature_level: FeatureLevel::OLDEST,
         }
     }
 
@@ -138,6 +165,11 @@ impl StoredCommand for BootstrapCluster {
             })]),
             admin_password: choices.text(&["$argon2id$one", "$argon2id$two"]),
             anonymous: choices.one_in(2),
+            feature_level: if choices.one_in(8) {
+                FeatureLevel::NEWEST
+            } else {
+                FeatureLevel::OLDEST
+            },
         }
     }
 }
@@ -147,8 +179,6 @@ fn founder(node: u64, nonce: u64, name: &str) -> (NodeId, Member) {
 }
 
 impl InternalRules for BootstrapCluster {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         "change the configuration".to_owned()
     }
@@ -185,6 +215,7 @@ impl BootstrapCluster {
             store.set_password(ADMINISTRATOR.to_owned(), Some(self.admin_password));
             store.set_anonymous(policy);
         });
+        configuration.restore_feature_level(self.feature_level.max(configuration.feature_level()));
         effects.push(Effect::Configuration);
         Ok(Outcome::Done)
     }

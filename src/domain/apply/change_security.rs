@@ -18,7 +18,6 @@ use crate::context::{Context, Decision, Effects};
 use crate::effect::{CloseReason, Effect, SessionChange};
 use crate::id::SessionId;
 use crate::limits;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -134,17 +133,6 @@ impl StoredCommand for ChangeSecurity {
 
 impl CommandRules for ChangeSecurity {
     const SENDER: Sender = Sender::Cluster;
-    const LEVEL: FeatureLevel = FeatureLevel::SECURITY;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        let names_group = |line: &str| {
-            let is_first = |verb: &str| {
-                line.trim_start().get(..verb.len()).is_some_and(|it| it.eq_ignore_ascii_case(verb))
-            };
-            is_first("reserve") || is_first("release")
-        };
-        self.script.lines().any(names_group).then_some(FeatureLevel::BUDGETS)
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -181,7 +169,7 @@ impl ChangeSecurity {
         let before = configuration.security().clone();
         let outcome = self.change(configuration, context, effects)?;
         let now = configuration.security();
-        if context.feature_level >= FeatureLevel::BUDGETS
+        if context.rules.sessions_follow_principals
             && let Some(revision) = now.revisions().next_back().filter(|_| outcome == Outcome::Done)
         {
             follow_removals(before.store(), now.store(), &revision.script, sessions, effects);
@@ -323,7 +311,7 @@ fn follow_roles(
         return false;
     }
     // The user of a backend, such as `shop:ann`, has only the roles of its ticket.
-    let has_tickets = effects.feature_level >= FeatureLevel::BUDGETS;
+    let has_tickets = effects.rules.ticket_users_gain_no_roles;
     let may_gain = |name: &str| {
         let is_in_rules = before.principal(name).is_some() || before.split_external(name).is_some();
         is_in_rules || !has_tickets || !name.contains(':')

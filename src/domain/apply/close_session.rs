@@ -12,7 +12,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::{CloseReason, Effect, SessionChange};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::locks::LockScope;
@@ -59,7 +58,6 @@ impl StoredCommand for CloseSession {
 
 impl CommandRules for CloseSession {
     const SENDER: Sender = Sender::Either;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -108,7 +106,7 @@ pub(super) fn end(
     if reason == CloseReason::ByClient {
         // Deleting frees memory, so there is always room for it.
         let _deleted = sessions.set_will(session, None);
-    } else if ends && effects.feature_level >= FeatureLevel::CORRECTIONS {
+    } else if ends && effects.rules.unused_sessions_are_remembered {
         sessions.remember_if_unused(session);
     }
     let has_ended = sessions.transition(session, input) == Transition::Ended;

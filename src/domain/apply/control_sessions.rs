@@ -18,13 +18,13 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::{CloseReason, Effect, SessionChange};
 use crate::id::SessionId;
+use crate::legacy::prices_for;
 use crate::limits::Limit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::GlobalPermission;
-use crate::selector::compiling::{Prices, selector_work};
+use crate::selector::compiling::selector_work;
 use crate::selector::{Selection, Selector};
 use crate::session::profile::{Profile, ProfileChange};
 use crate::session::record::Session;
@@ -171,16 +171,6 @@ impl StoredCommand for ControlSessions {
 
 impl CommandRules for ControlSessions {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        let changes_delivery = match &self.control {
-            SessionControl::Close => false,
-            SessionControl::Change(change) => change.changes_delivery(),
-            SessionControl::Select { .. } => true,
-        };
-        changes_delivery.then_some(FeatureLevel::SESSION_CONTROL)
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -246,7 +236,7 @@ impl ControlSessions {
                     return Err(Rejection::TooExpensive);
                 }
                 // Before there were permissions, a session without a role was taken to lack the right to update.
-                let ends_wills = configuration.feature_level() < FeatureLevel::SECURITY;
+                let ends_wills = !configuration.rules().role_loss_keeps_permitted_will;
                 let concerned = self.sessions.iter().filter(|_| may_revoke);
                 let before: Vec<_> = concerned
                     .filter_map(|id| Some((*id, Arc::clone(sessions.get(*id)?.profile()))))
@@ -417,7 +407,7 @@ impl ControlSessions {
         // Comparisons that run out of work keep a superfluous entry. Visits that run out of it refuse the command.
         let (mut work, mut visits) = (context.work(), context.work().indivisible());
         // The selector is compiled twice if the sender's rights have just changed, and both share that cost.
-        let compiling = || selector_work(selector, Prices::of(context.work()));
+        let compiling = || selector_work(selector, prices_for(context.work()));
         let can_compare = work.spend_or_end(|| compiling() / 2 * 3);
         if !visits.spend(compiling) || !can_compare && work.refuses() {
             return Err(Rejection::TooExpensive);
@@ -466,6 +456,7 @@ mod tests {
     use crate::id::Origin;
     use crate::limits;
     use crate::limits::PAGE_ITEMS_MAX;
+    use crate::node::feature_level::FeatureLevel;
 
     fn control(sessions: &[SessionId], control: SessionControl) -> Command {
         let sessions = sessions.iter().copied().collect();
@@ -535,7 +526,7 @@ mod tests {
             let scope = Some(String::new());
             SessionControl::Select { scope, selector: selector.to_owned(), select }
         };
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         assert_eq!(fixture.send(ONE, control(&[TWO], select("?a//", true))).0, done(1));
         let (outcome, effects) = fixture.send(ONE, control(&[ONE, TWO], select("?a//", true)));
         assert_eq!(outcome, done(1));
@@ -572,7 +563,8 @@ mod tests {
         assert_eq!(refused, Outcome::Rejected(Rejection::TooMany));
         assert_eq!(fixture.machine.sessions().get(ONE).unwrap().selections().len(), hash);
         // Members of the first versions cannot read it.
-        let refused = Fixture::new().send(ONE, control(&[TWO], select("?a//", true))).0;
+        let refused =
+            Fixture::of_level(FeatureLevel(2)).send(ONE, control(&[TWO], select("?a//", true))).0;
         assert_eq!(refused, Outcome::Rejected(Rejection::Undecodable));
     }
 

@@ -70,7 +70,7 @@ pub(crate) fn deal(
 }
 
 /// The part of a command's work that is left for the filters of session trees, after the command itself and the views.
-pub(crate) fn filtering_work(mut work: Work) -> Work {
+fn filtering_work(mut work: Work) -> Work {
     let _granted = work.spend(|| COMMAND_WORK_MAX / 2);
     work
 }

@@ -9,7 +9,6 @@ use crate::command::rules::InternalRules;
 use crate::command::samples::Choices;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::topic::tree::TopicTree;
 use crate::views::ViewTable;
@@ -47,8 +46,6 @@ impl StoredCommand for DeriveTopics {
 }
 
 impl InternalRules for DeriveTopics {
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
-
     fn describe(&self, _: &TopicTree) -> String {
         "continue the work of topic views".to_owned()
     }

@@ -11,7 +11,6 @@ use crate::command::samples::{self, Choices};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::{Effect, SessionChange};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::locks::LockScope;
 use crate::session::state::{SessionInput, Transition};
@@ -53,8 +52,6 @@ impl StoredCommand for DetachSession {
 }
 
 impl InternalRules for DetachSession {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         "the client is gone".to_owned()
     }
@@ -89,7 +86,7 @@ pub(super) fn detach_with_node(
         if !work.admits(|| sessions.detaching_work(session)) {
             break;
         }
-        if context.feature_level >= FeatureLevel::BUDGETS {
+        if context.rules.node_loss_strands_wills {
             sessions.strand_will(session);
         }
         detach(sessions, context, effects, session);

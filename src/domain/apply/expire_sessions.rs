@@ -15,7 +15,6 @@ use crate::context::{Context, Decision, Effects};
 use crate::effect::CloseReason;
 use crate::id::SessionId;
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::record::Session;
 use crate::session::state::SessionInput;
@@ -57,8 +56,6 @@ impl StoredCommand for ExpireSessions {
 }
 
 impl InternalRules for ExpireSessions {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         "expire sessions".to_owned()
     }

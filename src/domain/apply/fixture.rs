@@ -32,35 +32,55 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// Sessions [`ONE`] and [`TWO`] are open on [`NODE`].
+    /// A cluster of the newest feature level with one member. Sessions [`ONE`] and [`TWO`] are open on [`NODE`]. They
+    /// have no permissions: the host checks most commands, and the machine checks removals, wills and stale commands.
     pub(crate) fn new() -> Self {
+        Self::empty().with_sessions().with_member(FeatureLevel::NEWEST)
+    }
+
+    /// As [`Self::new`], but the sessions may read, write and remove every topic.
+    pub(crate) fn of_writers() -> Self {
         let mut fixture = Self::empty();
         for session in [ONE, TWO] {
-            assert_eq!(fixture.cluster(open(session)).0, Outcome::Session { epoch: 1 });
+            let open = OpenSession { roles: vec!["TOPIC_CONTROL".to_owned()], ..opening(session) };
+            assert_eq!(
+                fixture.cluster(Command::OpenSession(open)).0,
+                Outcome::Session { epoch: 1 }
+            );
         }
-        fixture
+        fixture.with_member(FeatureLevel::NEWEST)
     }
 
+    /// A state of the newest feature level without members and sessions.
     pub(crate) fn empty() -> Self {
-        Self { machine: Machine::new(), entry: 0, log_time_ms: 1_000 }
+        Self::empty_at(FeatureLevel::NEWEST)
     }
 
-    /// Sessions as in [`Self::new`], in a cluster whose members read everything.
-    pub(crate) fn newest() -> Self {
-        Self::of_level(FeatureLevel::NEWEST)
+    /// As [`Self::new`], in a cluster that has risen from the oldest feature level to this one.
+    pub(crate) fn of_level(level: FeatureLevel) -> Self {
+        Self::empty_at(FeatureLevel::OLDEST).with_sessions().with_member(level)
     }
 
-    /// Sessions as in [`Self::new`], in a cluster of this feature level.
-    pub(crate) fn of_level(feature_level: FeatureLevel) -> Self {
-        let mut fixture = Self::new();
+    pub(crate) fn empty_at(level: FeatureLevel) -> Self {
+        Self { machine: Machine::at_level(level), entry: 0, log_time_ms: 1_000 }
+    }
+
+    pub(crate) fn with_sessions(mut self) -> Self {
+        for session in [ONE, TWO] {
+            assert_eq!(self.cluster(open(session)).0, Outcome::Session { epoch: 1 });
+        }
+        self
+    }
+
+    fn with_member(mut self, feature_level: FeatureLevel) -> Self {
         let add = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
-        fixture.cluster(Command::AddMember(add));
-        let members = fixture.machine.configuration().members();
+        self.cluster(Command::AddMember(add));
+        let members = self.machine.configuration().members();
         let node = members.iter().next().expect("it was added").0;
         let started = NodeStarted { node, incarnation: 1, feature_level };
-        fixture.cluster(Command::NodeStarted(started));
-        assert_eq!(fixture.machine.configuration().feature_level(), feature_level);
-        fixture
+        self.cluster(Command::NodeStarted(started));
+        assert_eq!(self.machine.configuration().feature_level(), feature_level);
+        self
     }
 
     /// The next command of a session, sent as its host would.
@@ -157,6 +177,20 @@ impl Fixture {
     /// The paths of all topics.
     pub(crate) fn paths(&self) -> Vec<String> {
         self.machine.topics().iter().map(|topic| topic.info().path.to_string()).collect()
+    }
+}
+
+/// Checks that a golden snapshot of one record holds the state of a machine. From version 6 on, the machine must also write
+/// the same bytes after the version.
+pub(crate) fn assert_snapshot(machine: &Machine, hex: &str) {
+    let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
+    let golden: Bytes = hex.trim().as_bytes().chunks(2).map(byte).collect();
+    let restored = Machine::from_records([golden.clone()]).unwrap();
+    assert_eq!(invariants::check(&restored), Ok(()));
+    assert_eq!(restored.hash(), machine.hash());
+    assert!(restored.to_records().eq(machine.to_records()));
+    if golden[0] >= 6 {
+        assert!(machine.to_records().map(|record| record.slice(1..)).eq([golden.slice(1..)]));
     }
 }
 

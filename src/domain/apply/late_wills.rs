@@ -7,7 +7,6 @@ use crate::command::target::{Access, Target};
 use crate::command::{Command, SetWill};
 use crate::context::Context;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::session::profile::START_TIME;
 use crate::session::record::Session;
 use crate::session::table::SessionTable;
@@ -23,7 +22,7 @@ pub(crate) fn superseded_wills(
     context: &Context,
 ) -> Vec<SessionId> {
     let (wills, sender) = (sessions.wills(), context.origin.session);
-    if context.feature_level < FeatureLevel::FLEETS || !wills.is_any_overdue(context.log_time_ms) {
+    if !context.rules.late_wills_are_superseded || !wills.is_any_overdue(context.log_time_ms) {
         return Vec::new();
     }
     let (own, is_write) = match (command, wills.get(sender)) {

@@ -12,7 +12,6 @@ use crate::configuration::Configuration;
 use crate::context::{Decision, Effects};
 use crate::effect::{Effect, SessionChange};
 use crate::id::{NodeId, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::locks::LockScope;
 use crate::session::record::{Host, Session};
@@ -129,8 +128,6 @@ impl StoredCommand for MoveSession {
 }
 
 impl InternalRules for MoveSession {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("move the session to node {}", self.host)
     }

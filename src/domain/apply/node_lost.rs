@@ -14,7 +14,6 @@ use crate::command::samples::{self, Choices};
 use crate::context::{Context, Decision, Effects};
 use crate::id::{NodeId, SessionId};
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::session::record::{Host, Session};
 use crate::session::table::SessionTable;
@@ -55,8 +54,6 @@ impl StoredCommand for NodeLost {
 }
 
 impl InternalRules for NodeLost {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("node {} is lost", self.node)
     }

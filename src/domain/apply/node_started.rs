@@ -89,8 +89,6 @@ impl StoredCommand for NodeStarted {
 }
 
 impl InternalRules for NodeStarted {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("node {} has started", self.node)
     }

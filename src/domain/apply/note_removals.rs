@@ -10,7 +10,6 @@ use crate::command::samples::Choices;
 use crate::context::{Context, Decision};
 use crate::id::{Index, SessionId, TopicId};
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::topic::tree::TopicTree;
 use crate::topic::tree::removals::RemovalNote;
@@ -70,8 +69,6 @@ impl StoredCommand for NoteRemovals {
 }
 
 impl InternalRules for NoteRemovals {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         "note the conditions of removal policies".to_owned()
     }

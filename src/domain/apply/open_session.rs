@@ -14,7 +14,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::{Effect, SessionChange};
 use crate::id::{Index, NodeId, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::session::profile::{CLIENT_ADDRESS, CLIENT_ID, Profile};
@@ -142,13 +141,6 @@ impl StoredCommand for OpenSession {
 }
 
 impl InternalRules for OpenSession {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        let identifies_client = self.seen > 0 || self.properties.contains_key(CLIENT_ID);
-        identifies_client.then_some(FeatureLevel::SESSION_CONTROL)
-    }
-
     fn audit_note(&self, _: &SessionTable) -> Option<AuditNote> {
         Some(AuditNote {
             act: AuditAct::LogIn,
@@ -225,14 +217,14 @@ impl OpenSession {
         if session.incarnation() < configuration.run(session.host()).incarnation {
             return Err(Rejection::StaleHost);
         }
-        if configuration.feature_level() >= FeatureLevel::SECURITY
+        if configuration.rules().opening_detects_changed_credentials
             && configuration.security().has_changed_since(seen, session.principal())
         {
             // Its password or token may have been revoked after it was checked.
             return Err(Rejection::ConfigurationConflict);
         }
         sessions.check_opening(&session).map_err(Rejection::NewSessionExceeds)?;
-        if configuration.feature_level() >= FeatureLevel::SESSION_CONTROL {
+        if configuration.rules().sessions_have_start_time {
             // After its limits were checked: clients have the same room for properties as before.
             session.set_start_time(context.wall_time_ms);
         }
@@ -253,7 +245,9 @@ mod tests {
     use crate::apply::detach_session::detach;
     use crate::apply::fixture::{ONE, opening};
     use crate::id::{Index, Origin};
+    use crate::legacy::Rules;
     use crate::limits;
+    use crate::node::feature_level::FeatureLevel;
     use crate::selector::{SelectionsError, Selector};
     use crate::session::record::Usage;
     use crate::session::state::{SessionInput, Transition};
@@ -267,7 +261,7 @@ mod tests {
             origin: Origin::default(),
             log_time_ms: 0,
             wall_time_ms: 0,
-            feature_level: FeatureLevel::OLDEST,
+            rules: Rules::of(FeatureLevel::NEWEST),
             state_limit: None,
             work: crate::work::Work::UNLIMITED,
         };
@@ -342,7 +336,7 @@ mod tests {
             origin: Origin::default(),
             log_time_ms: 0,
             wall_time_ms: 0,
-            feature_level: FeatureLevel::OLDEST,
+            rules: Rules::of(FeatureLevel::NEWEST),
             state_limit: None,
             work: crate::work::Work::UNLIMITED,
         };

@@ -13,7 +13,6 @@ use crate::command::{CommandError, Sender};
 use crate::constraint::Constraint;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{SessionId, StreamId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::PathPermission;
@@ -89,7 +88,6 @@ impl StoredCommand for OpenStream {
 
 impl CommandRules for OpenStream {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         let (specification, constraint) = (self.specification.as_ref(), Some(&self.constraint));

@@ -10,7 +10,6 @@ use crate::command::target::{Access, Target};
 use crate::command::{CommandError, Sender};
 use crate::context::Decision;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::PathPermission;
@@ -49,7 +48,6 @@ impl StoredCommand for OpenTopic {
 
 impl CommandRules for OpenTopic {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Path(&self.path, Access::LookUp)

@@ -14,7 +14,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::outcome::Rejection;
 use crate::security::authorizer::{Authorizer, Denied};
@@ -77,7 +76,6 @@ impl StoredCommand for PrependEvents {
 
 impl CommandRules for PrependEvents {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::RECOVERY;
 
     fn target(&self) -> Target<'_> {
         Target::Path(&self.path, Access::Prepend)

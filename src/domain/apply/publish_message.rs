@@ -14,7 +14,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::PathPermission;
@@ -132,7 +131,6 @@ impl StoredCommand for PublishMessage {
 
 impl CommandRules for PublishMessage {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
     const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {
@@ -184,7 +182,7 @@ impl PublishMessage {
         if let Some(value) = topic.and_then(|it| retyped(it.topic_type(), &update.value)) {
             update.value = value;
         }
-        if context.feature_level < FeatureLevel::BUDGETS {
+        if !context.rules.payloads_are_adapted {
             return (update, options);
         }
         let headers = &mut options.headers;
@@ -256,7 +254,7 @@ impl PublishMessage {
         if *is_will {
             // Deleting frees memory, so there is always room for it.
             let _deleted = sessions.set_will(session, None);
-        } else if context.feature_level >= FeatureLevel::BUDGETS {
+        } else if context.rules.messages_overtake_wills {
             sessions.overtake_wills(session, path);
         }
         Ok(Outcome::Done)

@@ -17,7 +17,6 @@ use crate::command::{CommandError, Sender};
 use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{Origin, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::rights::KnownRights;
@@ -88,11 +87,6 @@ impl StoredCommand for PublishWill {
 
 impl CommandRules for PublishWill {
     const SENDER: Sender = Sender::Cluster;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.will.has_options().then_some(FeatureLevel::MESSAGING)
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Path(&self.will.path, Access::PublishWill(&self.will.value))
@@ -133,7 +127,7 @@ impl PublishWill {
             return Ok(Outcome::Done);
         }
         let now_ms =
-            (context.feature_level >= FeatureLevel::BUDGETS).then_some(context.wall_time_ms);
+            context.rules.will_expiry_starts_at_publication.then_some(context.wall_time_ms);
         let adapted = (will.is_message())
             .then(|| PublishMessage::of_will(will, now_ms).adapted(topics, sessions, context));
         let (value, options) = match &adapted {

@@ -15,7 +15,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -73,12 +72,6 @@ impl StoredCommand for PutBranchMapping {
 
 impl CommandRules for PutBranchMapping {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        let template = self.rows.iter().find_map(|(filter, _)| MappingRow::template_filter(filter));
-        template.map(|_| FeatureLevel::MEMBERSHIP)
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -12,7 +12,6 @@ use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits::PAGE_VISITS_MAX;
 use crate::node::address::NodeAddress;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -94,7 +93,6 @@ impl StoredCommand for PutRemote {
 
 impl CommandRules for PutRemote {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -13,7 +13,6 @@ use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
 use crate::limits;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -71,7 +70,6 @@ impl StoredCommand for PutView {
 
 impl CommandRules for PutView {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -15,7 +15,6 @@ use crate::command::samples::Choices;
 use crate::context::{Context, Decision};
 use crate::id::{Index, Position, SessionId};
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::session::messaging::queue::{Queue, QueuedMessage};
 use crate::session::messaging::receipts::{put_position, take_position};
@@ -92,8 +91,6 @@ impl StoredCommand for QueueMessages {
 }
 
 impl InternalRules for QueueMessages {
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
-
     fn describe(&self, _: &TopicTree) -> String {
         let (added, removed) = (self.added.len(), self.removed.len());
         format!("queue {added} messages up to {} for sessions, and remove {removed}", self.until)

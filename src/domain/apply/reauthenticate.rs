@@ -14,7 +14,6 @@ use crate::configuration::Configuration;
 use crate::context::{Decision, Effects};
 use crate::effect::{Effect, SessionChange};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::store::PRINCIPAL_REMOVED;
@@ -96,8 +95,6 @@ impl StoredCommand for Reauthenticate {
 }
 
 impl InternalRules for Reauthenticate {
-    const LEVEL: FeatureLevel = FeatureLevel::SECURITY;
-
     fn audit_note(&self, sessions: &SessionTable) -> Option<AuditNote> {
         let text = format!("session {} again", self.session);
         let note = AuditNote::of(sessions.get(self.session)?, AuditAct::LogIn, text);
@@ -173,7 +170,7 @@ mod tests {
 
     #[test]
     fn what_the_former_credentials_gave_is_taken_away() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let show = |fixture: &mut Fixture, principal, given: &[(&str, &str)]| {
             let Reauthenticate { properties, .. } = shown(principal, given);
             let shown = Reauthenticate { properties: granted(properties), ..shown(principal, &[]) };
@@ -190,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_session_changes_its_principal_and_until_when_it_is_valid() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let version = fixture.machine.session(ONE).unwrap().role_version();
         let (outcome, effects) =
             fixture.cluster(Command::Reauthenticate(shown("eve", &[(EXPIRY_TIME, "50")])));
@@ -218,7 +215,7 @@ mod tests {
 
     #[test]
     fn refusals_leave_the_session_as_it_was() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let hash = fixture.machine.sessions().hash();
         let stale = Reauthenticate { epoch: 9, ..shown("eve", &[]) };
         let absent = Reauthenticate { session: SessionId(99), ..shown("eve", &[]) };

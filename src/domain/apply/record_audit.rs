@@ -11,7 +11,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::topic::tree::TopicTree;
@@ -87,12 +86,6 @@ impl StoredCommand for RecordAudit {
 }
 
 impl InternalRules for RecordAudit {
-    const LEVEL: FeatureLevel = FeatureLevel::SECURITY;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.notes.iter().any(|note| note.act == AuditAct::Backup).then_some(FeatureLevel::BUDGETS)
-    }
-
     fn describe(&self, _: &TopicTree) -> String {
         "change the configuration".to_owned()
     }

@@ -11,7 +11,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::node::backup::BackupRecord;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::topic::tree::TopicTree;
 
@@ -71,8 +70,6 @@ impl StoredCommand for RecordBackup {
 }
 
 impl InternalRules for RecordBackup {
-    const LEVEL: FeatureLevel = FeatureLevel::RECOVERY;
-
     fn describe(&self, _: &TopicTree) -> String {
         match self {
             Self::Uploaded { entry, .. } => format!("the backup has reached entry {entry}"),
@@ -121,7 +118,7 @@ mod tests {
 
     #[test]
     fn another_store_counts_only_after_the_first_is_forgotten() {
-        let mut fixture = Fixture::of_level(FeatureLevel::RECOVERY);
+        let mut fixture = Fixture::new();
         let uploaded = |store, entry| RecordBackup::Uploaded { store, entry, snapshot: 1 };
         let commands =
             [uploaded(1, 5), uploaded(1, 4), uploaded(2, 9), RecordBackup::Forget, uploaded(2, 3)];

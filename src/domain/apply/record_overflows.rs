@@ -10,7 +10,6 @@ use crate::command::samples::{self, Choices};
 use crate::context::Decision;
 use crate::id::SessionId;
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
@@ -51,8 +50,6 @@ impl StoredCommand for RecordOverflows {
 }
 
 impl InternalRules for RecordOverflows {
-    const LEVEL: FeatureLevel = FeatureLevel::FLEETS;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("record that the queues of {} sessions are full", self.overflows.len())
     }
@@ -79,7 +76,7 @@ mod tests {
 
     #[test]
     fn an_overflow_only_rises_and_is_part_of_the_hash_and_the_snapshot() {
-        let mut fixture = Fixture::of_level(FeatureLevel::FLEETS);
+        let mut fixture = Fixture::new();
         fixture.send_all(ONE, [Command::RecordReceipts(RecordReceipts::sample())]);
         let before = fixture.machine.sessions().hash();
         let record = |overflows| Command::RecordOverflows(RecordOverflows { overflows });

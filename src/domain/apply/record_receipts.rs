@@ -13,7 +13,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::{Index, Position, SessionId};
 use crate::limits::{PRINCIPAL_SESSIONS_BYTES_MAX, SESSIONS_BYTES_MAX};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::messaging::copies::{RetainedCopies, RetainedCopy};
@@ -86,11 +85,6 @@ impl StoredCommand for RecordReceipts {
 
 impl CommandRules for RecordReceipts {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.0.are_extended().then_some(FeatureLevel::BUDGETS)
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

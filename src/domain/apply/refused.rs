@@ -5,7 +5,6 @@ use crate::command::Sender;
 use crate::command::rules::CommandRules;
 use crate::command::target::Target;
 use crate::context::Decision;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::topic::tree::TopicTree;
@@ -19,7 +18,6 @@ pub struct Refused {
 
 impl CommandRules for Refused {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -10,7 +10,6 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::GlobalPermission;
@@ -71,7 +70,6 @@ pub(super) fn kind(choices: &mut Choices<'_>) -> HandlerKind {
 
 impl CommandRules for RegisterHandler {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -10,7 +10,6 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -48,7 +47,6 @@ impl StoredCommand for ReleaseMessage {
 
 impl CommandRules for ReleaseMessage {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

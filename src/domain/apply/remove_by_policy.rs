@@ -11,7 +11,6 @@ use crate::command::samples::{self, Choices};
 use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{SessionId, TopicId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::removal::RemovalPolicy;
 use crate::removal::pass;
@@ -63,8 +62,6 @@ impl StoredCommand for RemoveByPolicy {
 }
 
 impl InternalRules for RemoveByPolicy {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, topics: &TopicTree) -> String {
         format!("remove by the policy of {}", topics.name_of(self.topic))
     }

@@ -12,7 +12,6 @@ use crate::configuration::Configuration;
 use crate::context::{Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -52,7 +51,6 @@ impl StoredCommand for RemoveCollector {
 
 impl CommandRules for RemoveCollector {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -14,7 +14,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::id::SessionId;
 use crate::limits::{PAGE_ITEMS_MAX, PAGE_VISITS_MAX};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -62,7 +61,6 @@ impl StoredCommand for RemoveRemote {
 
 impl CommandRules for RemoveRemote {
     const SENDER: Sender = Sender::Either;
-    const LEVEL: FeatureLevel = FeatureLevel::VIEWS;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

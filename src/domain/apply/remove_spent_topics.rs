@@ -15,7 +15,6 @@ use crate::command::samples::Choices;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{SessionId, TopicId};
 use crate::limits::PAGE_ITEMS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::table::SessionTable;
 use crate::topic::message::has_no_message;
@@ -59,8 +58,6 @@ impl StoredCommand for RemoveSpentTopics {
 }
 
 impl InternalRules for RemoveSpentTopics {
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
-
     fn describe(&self, _: &TopicTree) -> String {
         "remove topics without a retained message".to_owned()
     }

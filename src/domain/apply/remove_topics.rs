@@ -15,7 +15,6 @@ use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{SessionId, TopicId};
 use crate::limits::{PAGE_ITEMS_MAX, PAGE_VISITS_MAX};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied, may_remove};
 use crate::security::identity::Identity;
@@ -68,7 +67,6 @@ impl StoredCommand for RemoveTopics {
 
 impl CommandRules for RemoveTopics {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Selector(&self.selector)
@@ -105,7 +103,7 @@ impl RemoveTopics {
         sessions.check_room_for_details(context.origin.session)?;
         let selector = Selector::parse(&self.selector).map_err(|_| Rejection::InvalidSelector)?;
         let sender = sessions.get(context.origin.session);
-        let sender = sender.filter(|_| context.feature_level >= FeatureLevel::SECURITY);
+        let sender = sender.filter(|_| context.rules.removal_checks_each_topic);
         let sender = sender.map(|it| {
             (rights.of(configuration.security(), Identity::of(it.profile())), it.principal())
         });
@@ -223,7 +221,7 @@ mod tests {
     /// The answer of each page names the start of the next, and is kept until the client has it.
     #[test]
     fn answers_that_no_client_takes_are_bounded_in_bytes() {
-        let mut fixture = Fixture::new();
+        let mut fixture = Fixture::of_writers();
         let name = |at: usize| format!("{}/{at:06}", ["x".repeat(250).as_str(); 4].join("/"));
         let add = |at| {
             Command::AddTopic(AddTopic {

@@ -13,7 +13,6 @@ use crate::configuration::Configuration;
 use crate::context::Decision;
 use crate::id::SessionId;
 use crate::limits::PASSWORD_HASH_BYTES_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::script::ARGON2ID;
 use crate::topic::tree::TopicTree;
@@ -81,8 +80,6 @@ impl StoredCommand for ReplaceHashes {
 }
 
 impl InternalRules for ReplaceHashes {
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
-
     fn describe(&self, _: &TopicTree) -> String {
         "replace imported password hashes".to_owned()
     }

@@ -12,7 +12,6 @@ use crate::command::samples::Choices;
 use crate::configuration::Configuration;
 use crate::context::{Decision, Effects};
 use crate::id::{NodeId, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::security::audit::AuditNote;
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
@@ -116,8 +115,6 @@ impl StoredCommand for ResumeSession {
 }
 
 impl InternalRules for ResumeSession {
-    const LEVEL: FeatureLevel = FeatureLevel::FLEETS;
-
     fn audit_note(&self, sessions: &SessionTable) -> Option<AuditNote> {
         self.shown.audit_note(sessions)
     }
@@ -172,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_session_gets_its_new_host_and_roles_together_or_not_at_all() {
-        let mut fixture = Fixture::of_level(FeatureLevel::FLEETS);
+        let mut fixture = Fixture::new();
         let before = state(&fixture);
         let mut wrong_secret = resume(&fixture, "device");
         wrong_secret.claim.secret_hash = [0xee; 32];

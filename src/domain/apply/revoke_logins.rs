@@ -12,7 +12,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits::{PRINCIPAL_BYTES_MAX, REVOCATIONS_MAX};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -100,7 +99,6 @@ impl StoredCommand for RevokeLogins {
 
 impl CommandRules for RevokeLogins {
     const SENDER: Sender = Sender::Cluster;
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -12,7 +12,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::script::{AnonymousPolicy, Statement};
 use crate::topic::tree::TopicTree;
@@ -49,8 +48,6 @@ impl StoredCommand for SetAnonymous {
 }
 
 impl InternalRules for SetAnonymous {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         "change the configuration".to_owned()
     }
@@ -67,7 +64,7 @@ impl SetAnonymous {
             return Ok(Outcome::Unchanged);
         }
         let policy = if self.allowed { AnonymousPolicy::Allow } else { AnonymousPolicy::Deny };
-        if configuration.feature_level() >= FeatureLevel::SECURITY {
+        if configuration.rules().security_changes_are_revisions {
             // Proposed before all members could read scripts.
             let statement = Statement::Anonymous { policy, roles: Vec::new() };
             let change = ChangeSecurity {

@@ -7,7 +7,6 @@ use crate::command::Sender;
 use crate::command::rules::CommandRules;
 use crate::command::target::{Access, Target};
 use crate::context::{Context, Decision, Effects};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -25,7 +24,6 @@ pub struct SetByPath {
 
 impl CommandRules for SetByPath {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
     const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {

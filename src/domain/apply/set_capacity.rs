@@ -10,7 +10,6 @@ use crate::command::samples::{self, Choices};
 use crate::configuration::Configuration;
 use crate::context::Decision;
 use crate::id::{NodeId, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::topic::tree::TopicTree;
 
@@ -48,8 +47,6 @@ impl StoredCommand for SetCapacity {
 }
 
 impl InternalRules for SetCapacity {
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("node {} can hold a state of {} bytes", self.node, self.state_bytes)
     }

@@ -12,7 +12,6 @@ use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits::Limit;
 use crate::limits::{CONSOLE_LOGINS_MAX, ClientClass, Demand, FairShare};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::store::Token;
@@ -80,8 +79,6 @@ impl StoredCommand for SetConsoleToken {
 }
 
 impl InternalRules for SetConsoleToken {
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
-
     fn audit_note(&self, _: &SessionTable) -> Option<AuditNote> {
         self.until_ms.is_some().then(|| AuditNote {
             act: AuditAct::LogIn,
@@ -124,7 +121,7 @@ impl SetConsoleToken {
             let own = tokens.hashes_of(&principal).count() as u64 + 1;
             let demand = Demand { total: tokens.count() as u64 + 1, own };
             let pool = FairShare::above(CONSOLE_LOGINS_MAX as u64);
-            if context.feature_level < FeatureLevel::FAIR_SHARES
+            if !context.rules.console_logins_have_reserve
                 || !pool.admits(ClientClass::Backend, demand)
             {
                 return Err(exceeded.into());

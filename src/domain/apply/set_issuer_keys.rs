@@ -12,7 +12,6 @@ use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
 use crate::limits::KEY_SET_BYTES_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::logins::KeySet;
 use crate::topic::tree::TopicTree;
@@ -60,8 +59,6 @@ impl StoredCommand for SetIssuerKeys {
 }
 
 impl InternalRules for SetIssuerKeys {
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
-
     fn describe(&self, _: &TopicTree) -> String {
         format!("store the keys of the issuer {:?}", self.issuer)
     }

@@ -12,7 +12,7 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{NodeId, SessionId};
-use crate::node::feature_level::FeatureLevel;
+use crate::legacy::Rules;
 use crate::node::members::{Member, MemberRole};
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -82,7 +82,6 @@ impl StoredCommand for SetMemberRole {
 
 impl CommandRules for SetMemberRole {
     const SENDER: Sender = Sender::Cluster;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -105,6 +104,14 @@ impl CommandRules for SetMemberRole {
 }
 
 impl SetMemberRole {
+    /// Whether it is known to begin a removal that no operator has asked for.
+    #[must_use]
+    pub fn is_unasked_removal(&self, rules: &Rules) -> bool {
+        rules.member_changes_name_operator
+            && self.asked_by.is_none()
+            && self.role == Some(MemberRole::Leaving)
+    }
+
     pub(crate) fn apply(
         &self,
         configuration: &mut Configuration,
@@ -136,7 +143,7 @@ impl SetMemberRole {
             None => {
                 members.remove(node);
                 configuration.capacities_mut().set(node, None);
-                if configuration.feature_level() >= FeatureLevel::CORRECTIONS {
+                if configuration.rules().former_runs_are_forgotten {
                     configuration.forget_former_runs(node);
                 }
                 configuration.raise_feature_level();
@@ -152,6 +159,7 @@ mod tests {
     use super::*;
     use crate::apply::fixture::Fixture;
     use crate::command::{AddMember, Command, NodeStarted};
+    use crate::node::feature_level::FeatureLevel;
 
     fn set(node: NodeId, role: Option<MemberRole>) -> Command {
         Command::SetMemberRole(SetMemberRole { node, role, asked_by: None })
@@ -159,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_starts_of_former_members_are_forgotten_in_the_end() {
-        for (level, expected) in [(FeatureLevel::VIEWS, 41), (FeatureLevel::CORRECTIONS, 18)] {
+        for (level, expected) in [(FeatureLevel(5), 41), (FeatureLevel(6), 18)] {
             let mut fixture = Fixture::of_level(level);
             for number in 0..40 {
                 let add = AddMember { name: format!("m{number}"), nonce: 7, replica: true };

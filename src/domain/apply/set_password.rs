@@ -14,7 +14,6 @@ use crate::effect::Effect;
 use crate::id::SessionId;
 use crate::limits;
 use crate::limits::Limit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::script::{Password, Statement};
 use crate::security::store::ROLE_TOPIC_CONTROL;
@@ -59,8 +58,6 @@ impl StoredCommand for SetPassword {
 }
 
 impl InternalRules for SetPassword {
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
     fn describe(&self, _: &TopicTree) -> String {
         "change the configuration".to_owned()
     }
@@ -89,7 +86,7 @@ impl SetPassword {
         if configuration.password(&principal) == password.as_deref() {
             return Ok(Outcome::Unchanged);
         }
-        if configuration.feature_level() >= FeatureLevel::SECURITY {
+        if configuration.rules().security_changes_are_revisions {
             // Proposed before all members could read scripts.
             let statement = match password {
                 None => Statement::RemovePrincipal(principal),

@@ -13,7 +13,6 @@ use crate::command::{CommandError, Sender};
 use crate::constraint::Constraint;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{SessionId, TopicId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::PathPermission;
@@ -86,7 +85,6 @@ impl StoredCommand for SetTopic {
 
 impl CommandRules for SetTopic {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         let (specification, constraint) = (self.specification.as_ref(), Some(&self.constraint));

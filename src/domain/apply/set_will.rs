@@ -11,7 +11,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::PathPermission;
@@ -132,11 +131,6 @@ impl StoredCommand for SetWill {
 
 impl CommandRules for SetWill {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.will.as_ref().is_some_and(Will::has_options).then_some(FeatureLevel::MESSAGING)
-    }
 
     fn target(&self) -> Target<'_> {
         self.will

@@ -10,7 +10,6 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::{Index, Position, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::messaging::remainders::Remainder;
@@ -62,7 +61,6 @@ impl StoredCommand for SettleRemainder {
 
 impl CommandRules for SettleRemainder {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

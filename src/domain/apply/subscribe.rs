@@ -14,7 +14,6 @@ use crate::effect::Effect;
 use crate::id::{Position, SessionId};
 use crate::limits::Limit;
 use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SELECTIONS_MAX};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::rights::group_of;
@@ -38,7 +37,7 @@ pub struct Subscribe {
     pub keeps_ended: bool,
     /// The most subscriptions without a literal prefix that the principal may have with a new one.
     pub unprefixed_max: Option<u32>,
-    /// `None` below [`FeatureLevel::BUDGETS`], where the limits are [fixed](SubscriptionLimits::FIXED).
+    /// `None` below feature level 7, where the limits are [fixed](SubscriptionLimits::FIXED).
     pub limits: Option<SubscriptionLimits>,
 }
 
@@ -170,13 +169,6 @@ impl StoredCommand for Subscribe {
 
 impl CommandRules for Subscribe {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.is_of_worker()
-            .then_some(FeatureLevel::WORK_QUEUES)
-            .or_else(|| self.limits.map(|_| FeatureLevel::BUDGETS))
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -202,7 +194,7 @@ impl CommandRules for Subscribe {
 }
 
 impl Subscribe {
-    fn is_of_worker(&self) -> bool {
+    pub(crate) fn is_of_worker(&self) -> bool {
         self.wanted.as_ref().is_some_and(|(selector, options)| {
             options.is_worker() && selector == SubscriptionOptions::WORKER_SELECTOR
         })
@@ -218,7 +210,7 @@ impl Subscribe {
         let (name, session, index) = (&*self.name, context.origin.session, context.index);
         let former = sessions.messaging(session).and_then(|it| it.subscription(name)).cloned();
         let keeps_replaced = self.keeps_ended
-            && context.feature_level >= FeatureLevel::BUDGETS
+            && context.rules.replaced_subscriptions_are_kept
             && former.as_ref().is_some_and(|it| !it.is_ended);
         let next = match (&self.wanted, &former) {
             (None, Some(former)) if self.keeps_ended => {
@@ -344,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_value_is_dealt_to_one_member_of_each_group_and_to_an_absent_one_last() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let topic = fixture.add("a/b", plain(TopicType::String));
         let members = [SessionId(8), SessionId(9)];
         for member in members {
@@ -373,7 +365,7 @@ mod tests {
 
     #[test]
     fn the_oldest_attached_member_delivers_a_remainder_while_its_group_lasts() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let members = [6, 7, 8, 9].map(SessionId);
         for member in members {
             fixture.cluster(Command::OpenSession(opening(member)));
@@ -426,7 +418,7 @@ mod tests {
 
     #[test]
     fn equal_subscriptions_have_equal_selections_which_end_with_the_last_of_their_name() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let selections =
             |fixture: &Fixture, id| fixture.machine.session(id).unwrap().selections().clone();
         let end = |name: &str, keeps_ended| {
@@ -457,7 +449,7 @@ mod tests {
 
     #[test]
     fn shared_subscriptions_of_a_principal_are_bounded() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let all = (0..PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX).map(|n| shared(&n.to_string()));
         fixture.send_all(ONE, all);
         assert_eq!(fixture.send(ONE, shared("more")).0, Outcome::Rejected(Rejection::TooMany));

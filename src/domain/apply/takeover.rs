@@ -3,7 +3,6 @@
 use super::close_session::end;
 use crate::context::{Context, Effects};
 use crate::effect::CloseReason;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::session::record::Session;
 use crate::session::state::SessionInput;
@@ -27,7 +26,7 @@ pub(super) fn replace_former(
     let Some(client) = session.client() else { return Ok(()) };
     let Some(former) = sessions.of_client(client, session.principal()) else {
         // At lower levels, all principals share one set of identifiers.
-        let is_taken = context.feature_level < FeatureLevel::BUDGETS && sessions.has_client(client);
+        let is_taken = !context.rules.client_ids_are_per_principal && sessions.has_client(client);
         return if is_taken { Err(Rejection::ClientIdTaken) } else { Ok(()) };
     };
     if former.opened_at().entry() > seen {
@@ -39,7 +38,7 @@ pub(super) fn replace_former(
         return Err(Rejection::ClientIdBusy);
     }
     let former = former.id();
-    if context.feature_level >= FeatureLevel::CORRECTIONS {
+    if context.rules.takeover_deletes_will {
         // Deleting frees memory, so there is always room for it.
         let _deleted = sessions.set_will(former, None);
         topics.removals_mut().replace(former, session.id());
@@ -55,6 +54,7 @@ mod tests {
     use crate::command::{Command, OpenSession};
     use crate::effect::SessionChange;
     use crate::id::SessionId;
+    use crate::node::feature_level::FeatureLevel;
     use crate::outcome::Outcome;
     use crate::session::profile::CLIENT_ID;
 
@@ -66,7 +66,7 @@ mod tests {
             let open = OpenSession { properties, principal, seen, ..opening(SessionId(id)) };
             Command::OpenSession(open)
         };
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let early = fixture.entry;
         assert_eq!(fixture.cluster(opening(7, "ann", early)).0, Outcome::Session { epoch: 1 });
         let now = fixture.entry;
@@ -76,7 +76,7 @@ mod tests {
         fixture.log_time_ms += TAKEOVER_MS_MIN;
         let (_, effects) = fixture.cluster(opening(10, "bob"));
         assert_eq!(session_changes(&effects), [(SessionId(10), SessionChange::Opened)]);
-        let mut earlier = Fixture::of_level(FeatureLevel::CORRECTIONS);
+        let mut earlier = Fixture::of_level(FeatureLevel(6));
         earlier.cluster(opening(7, "ann"));
         let taken = Outcome::Rejected(Rejection::ClientIdTaken);
         assert_eq!(earlier.cluster(opening(10, "bob")).0, taken);

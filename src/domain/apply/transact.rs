@@ -27,7 +27,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{SessionId, TopicId};
 use crate::limits::TRANSACTION_STEPS_MAX;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::rights::KnownRights;
@@ -116,19 +115,6 @@ impl StoredCommand for Transact {
 
 impl CommandRules for Transact {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        let of_messages =
-            self.steps.iter().any(Step::is_message).then_some(FeatureLevel::IDEMPOTENCY);
-        self.steps
-            .iter()
-            .filter_map(Step::specification)
-            .map(|it| it.feature_level())
-            .chain(of_messages)
-            .chain(self.steps.iter().find_map(Step::receipt).map(|_| FeatureLevel::WORK_QUEUES))
-            .max()
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Steps(&self.steps)

@@ -11,7 +11,6 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -49,7 +48,6 @@ impl StoredCommand for Unlisten {
 
 impl CommandRules for Unlisten {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -8,7 +8,6 @@ use crate::command::rules::CommandRules;
 use crate::command::target::Target;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{StreamId, TopicId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -27,7 +26,6 @@ pub struct Update {
 
 impl CommandRules for Update {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
     const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {

@@ -5,7 +5,6 @@ use crate::command::target::Target;
 use crate::command::{Sender, SetByPath, Update};
 use crate::context::{Context, Decision, Effects};
 use crate::id::TopicId;
-use crate::node::feature_level::FeatureLevel;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
 use crate::topic::message::may_end_topic;
@@ -41,7 +40,6 @@ impl AnyUpdate {
 
 impl CommandRules for UpdateWith {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::UPDATE_OPTIONS;
     const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {
@@ -83,7 +81,7 @@ impl UpdateWith {
             }
         }?;
         // Only an MQTT message may cause the removal of a topic by these headers. This sender may lack the permission.
-        if context.feature_level >= FeatureLevel::BUDGETS
+        if context.rules.expiring_update_adopts_message_topic
             && !self.options.transient
             && may_end_topic(&self.options.headers)
             && let Some(id) = self.topic(topics)

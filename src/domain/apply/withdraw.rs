@@ -12,7 +12,6 @@ use crate::configuration::Configuration;
 use crate::context::Effects;
 use crate::effect::{Effect, Event, SessionChange};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::security::authorizer::authorize_lock;
 use crate::security::identity::Identity;
 use crate::security::rights::KnownRights;
@@ -54,7 +53,7 @@ pub(super) fn withdraw(
     configuration: &Configuration,
     effects: &mut Effects<'_>,
 ) {
-    if configuration.feature_level() < FeatureLevel::SECURITY {
+    if !configuration.rules().lost_rights_are_withdrawn {
         return;
     }
     let mut known = KnownRights::default();
@@ -99,7 +98,7 @@ pub(crate) fn withdraw_wills_of_ended(
     configuration: &Configuration,
     known: &mut KnownRights,
 ) {
-    if configuration.feature_level() < FeatureLevel::SECURITY {
+    if !configuration.rules().wills_of_ended_sessions_are_withdrawn {
         return;
     }
     for event in events {
@@ -107,7 +106,7 @@ pub(crate) fn withdraw_wills_of_ended(
             // It was there for one message.
             Effect::TopicRemoved(topic)
                 if topic.added == event.position.index
-                    && configuration.feature_level() >= FeatureLevel::CORRECTIONS => {}
+                    && configuration.rules().passing_topics_keep_wills => {}
             Effect::TopicRemoved(topic) => sessions.withdraw_wills_for(topic),
             Effect::Session(ended) if matches!(ended.change, SessionChange::Closed(_)) => {
                 let will = sessions.wills().get(ended.session).map(|it| Arc::clone(&it.will));
@@ -116,7 +115,7 @@ pub(crate) fn withdraw_wills_of_ended(
                 {
                     sessions.take_due_will(ended.session, &will, u64::MAX);
                 }
-                if configuration.feature_level() >= FeatureLevel::WORK_QUEUES {
+                if configuration.rules().ended_wills_keep_principal {
                     sessions.record_will_principal(ended.session, &ended.profile.principal);
                 }
             }
@@ -137,6 +136,6 @@ pub(super) fn may_set_will(
     let will =
         Command::SetWill(SetWill { will: Some(Will { removes_topic: false, ..will.clone() }) });
     let rights = known.of(configuration.security(), Identity::of(profile));
-    configuration.feature_level() < FeatureLevel::SECURITY
+    !configuration.rules().wills_need_permission
         || authorize(&will, &rights, &profile.principal, topics).is_ok()
 }

@@ -1,7 +1,7 @@
 //! The permissions for what the outcome of a command [discloses](crate::security::disclosure).
 //!
-//! Members of earlier versions do not know [`authorize_indirect`]: the machine asks it from
-//! [`FeatureLevel::CORRECTIONS`](crate::node::feature_level::FeatureLevel::CORRECTIONS) on.
+//! Members of earlier versions do not know [`authorize_indirect`]: the machine asks it under
+//! [`disclosure_needs_permission`](crate::legacy::Rules::disclosure_needs_permission).
 
 use crate::command::step::Step;
 use crate::command::target::Target;

@@ -1,9 +1,8 @@
-//! The rules that each command declares in its file: sender, feature level, target, permissions,
-//! audit note and description.
+//! The rules that each command declares in its file: sender, target, permissions, audit note and description.
+//! Its feature level is in `legacy/levels.rs`.
 
 use super::target::Target;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::security::audit::AuditNote;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
@@ -24,16 +23,9 @@ pub enum Sender {
 pub(crate) trait CommandRules {
     /// Who may send it.
     const SENDER: Sender;
-    /// The feature level that introduced it.
-    const LEVEL: FeatureLevel;
     /// Whether it is an update of a topic's value. The host does not call [`authorize`](Self::authorize) for an update
     /// of a session that may update every topic.
     const IS_UPDATE: bool = false;
-
-    /// The level of a later field that it uses. [`feature_level`] covers those that several commands have.
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        None
-    }
 
     /// The topics that it names, to look them up, write or remove them.
     fn target(&self) -> Target<'_>;
@@ -57,12 +49,6 @@ pub(crate) trait CommandRules {
 
 /// The remaining [`CommandRules`] of a command that only the cluster sends, for no session and without a target.
 pub(crate) trait InternalRules {
-    const LEVEL: FeatureLevel;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        None
-    }
-
     fn audit_note(&self, _: &SessionTable) -> Option<AuditNote> {
         None
     }
@@ -72,11 +58,6 @@ pub(crate) trait InternalRules {
 
 impl<C: InternalRules> CommandRules for C {
     const SENDER: Sender = Sender::Cluster;
-    const LEVEL: FeatureLevel = <C as InternalRules>::LEVEL;
-
-    fn level_of_fields(&self) -> Option<FeatureLevel> {
-        InternalRules::level_of_fields(self)
-    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -94,15 +75,4 @@ impl<C: InternalRules> CommandRules for C {
     fn describe(&self, topics: &TopicTree) -> String {
         InternalRules::describe(self, topics)
     }
-}
-
-/// The lowest feature level at which the log may contain a command: the highest of its kind and of the fields it uses.
-pub(super) fn feature_level<C: CommandRules>(command: &C) -> FeatureLevel {
-    let of_properties = match command.target() {
-        Target::Path(_, access) => access.specification().map(|added| added.feature_level()),
-        _ => None,
-    };
-    let of_asker = command.asked_by().map(|_| FeatureLevel::VIEWS);
-    let later = of_properties.max(of_asker).max(command.level_of_fields());
-    later.map_or(C::LEVEL, |later| later.max(C::LEVEL))
 }

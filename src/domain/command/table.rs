@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::archive::{Packed, StoredCommand};
-use super::rules::{CommandRules, feature_level};
+use super::rules::CommandRules;
 #[cfg(any(test, feature = "fuzzing"))]
 use super::samples::Choices;
 use super::target::Target;
@@ -15,7 +15,6 @@ pub use crate::apply::update_with::{AnyUpdate, UpdateWith};
 use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::security::audit::AuditNote;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::rights::KnownRights;
@@ -161,12 +160,6 @@ impl Command {
             C::IS_UPDATE
         }
         ask!(self, command => is_update(command))
-    }
-
-    /// The lowest feature level of a cluster whose log may contain it.
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        ask!(self, command => feature_level(command))
     }
 
     /// The topics that it names for writing.

@@ -14,7 +14,6 @@ use crate::effect::{Effect, Event, SessionChange};
 use crate::id::{SessionId, TopicId};
 use crate::limits::{COMMAND_WORK_MAX, SMALL_SESSION_BYTES_MAX, SMALL_TOPIC_BYTES_MAX};
 use crate::node::capacity::StateLimit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::session::record::Session;
 use crate::session::wills::Will;
@@ -130,7 +129,7 @@ pub(super) fn is_upkeep(command: &Command) -> bool {
 
 /// The state limit for the topics of end users.
 fn for_end_users(limit: StateLimit, context: &Context) -> StateLimit {
-    match context.feature_level >= FeatureLevel::FAIR_SHARES {
+    match context.rules.backends_have_state_reserve {
         true => StateLimit { bytes: limit.bytes - limit.bytes / BACKEND_SHARE },
         false => limit,
     }
@@ -167,7 +166,7 @@ impl Machine {
         if is_near_limit || !matches!(command, Command::Update(_)) {
             self.note_identities(&command, context);
             let decision = self.check_and_apply(command, is_near_limit, context, effects);
-            self.sessions.set_identities(None);
+            self.sessions.set_shares(None);
             self.sessions.set_allowance(None);
             return decision;
         }

@@ -4,6 +4,7 @@ use crate::collectors::Counted;
 use crate::command::step::Step;
 use crate::command::target::{Access, Target};
 use crate::command::{Command, ControlSessions, Listen, Select, SessionControl, Subscribe};
+use crate::legacy::prices_for;
 use crate::limits::{COMMAND_WORK_MAX, COMPILING_WORK_MAX, INDIVISIBLE_WORK_MAX, VALUE_BYTES_MAX};
 use crate::outcome::Rejection;
 use crate::selector::compiling::{Prices, conditions_work, selector_work, specification_work};
@@ -17,7 +18,7 @@ use crate::work::Work;
 pub fn check_compiling(command: &Command, work: Work) -> Result<(), Rejection> {
     let is_affordable = match command {
         Command::Transact(_) if work.is_limited() => {
-            compiling_work(command, Prices::of(work)) <= COMPILING_WORK_MAX
+            compiling_work(command, prices_for(work)) <= COMPILING_WORK_MAX
         }
         _ => may_compile(work, |prices| compiling_work(command, prices)),
     };
@@ -28,7 +29,7 @@ pub fn check_compiling(command: &Command, work: Work) -> Result<(), Rejection> {
 #[must_use]
 pub fn may_compile(work: Work, estimate: impl FnOnce(Prices) -> usize) -> bool {
     let limit = if work.refuses() { COMPILING_WORK_MAX } else { INDIVISIBLE_WORK_MAX };
-    !work.is_limited() || estimate(Prices::of(work)) <= limit
+    !work.is_limited() || estimate(prices_for(work)) <= limit
 }
 
 /// The most work that it takes to compile the regular expressions of a command.
@@ -101,18 +102,18 @@ pub fn policies_work<'a>(policies: impl Iterator<Item = &'a str>, prices: Prices
     sum(policies.map(|policy| specification_work(policy, prices)))
 }
 
-pub(crate) fn filters_work<'a>(filters: impl Iterator<Item = &'a str>, prices: Prices) -> usize {
+fn filters_work<'a>(filters: impl Iterator<Item = &'a str>, prices: Prices) -> usize {
     sum(filters.map(|filter| conditions_work(filter, prices)))
 }
 
-pub(crate) fn collector_work(counted: &Counted, prices: Prices) -> usize {
+fn collector_work(counted: &Counted, prices: Prices) -> usize {
     match counted {
         Counted::Sessions { filter, .. } => conditions_work(filter, prices),
         Counted::Topics { selector, .. } => selector_work(selector, prices),
     }
 }
 
-pub(crate) fn script_work(script: &str, prices: Prices) -> usize {
+fn script_work(script: &str, prices: Prices) -> usize {
     let is_trust = |line: &&str| {
         let first = line.trim_start().get(.."trust".len());
         first.is_some_and(|word| word.eq_ignore_ascii_case("trust"))

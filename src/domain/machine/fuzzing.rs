@@ -30,9 +30,12 @@ pub fn script(input: &[u8]) -> (Vec<Payload>, Machine) {
     let mut machine = Machine::new().with_low_limits();
     let mut entries = Vec::new();
     let mut log_time_ms = 0;
-    if choices.one_in(2) {
-        entries.extend(raise_feature_level(&mut machine));
-    }
+    // Stored logs of earlier levels are replayed too, so a third of the scripts begin at any level.
+    let level = match choices.below(3) {
+        2 => FeatureLevel(1 + choices.below(FeatureLevel::NEWEST.0)),
+        _ => FeatureLevel::NEWEST,
+    };
+    entries.extend(raise_feature_level(&mut machine, level));
     while !choices.have_run_out() && entries.len() < 512 {
         log_time_ms += u64::from(choices.below(8)) * 100;
         let mut next_requests = BTreeMap::new();
@@ -57,8 +60,8 @@ pub fn script(input: &[u8]) -> (Vec<Payload>, Machine) {
     (entries, machine)
 }
 
-/// The entries after which all commands are accepted.
-fn raise_feature_level(machine: &mut Machine) -> [Payload; 2] {
+/// The entries after which the cluster has this level.
+fn raise_feature_level(machine: &mut Machine, feature_level: FeatureLevel) -> [Payload; 2] {
     let mut apply = |entry, command: Command| {
         let proposal = Proposal { origin: Origin::default(), command: command.encode() };
         let payload = Payload { proposals: vec![proposal], ..Payload::default() };
@@ -67,8 +70,7 @@ fn raise_feature_level(machine: &mut Machine) -> [Payload; 2] {
     };
     let add = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
     let (added, node) = apply(1, Command::AddMember(add));
-    let (node, feature_level) = (node.unwrap_or_default(), FeatureLevel::NEWEST);
-    let started = NodeStarted { node, incarnation: 1, feature_level };
+    let started = NodeStarted { node: node.unwrap_or_default(), incarnation: 1, feature_level };
     [added, apply(2, Command::NodeStarted(started)).0]
 }
 
@@ -181,10 +183,33 @@ pub fn every_command() -> Vec<Command> {
 }
 
 impl Machine {
+    /// The state before the first entry, but at a feature level.
+    #[must_use]
+    pub fn at_level(level: FeatureLevel) -> Self {
+        let mut machine = Self::new();
+        machine.configuration.restore_feature_level(level);
+        machine
+    }
+
     /// The same state with limits of views that a few commands reach. A snapshot does not keep them.
     pub(crate) fn with_low_limits(mut self) -> Self {
         self.views.lower_limits();
         self
+    }
+
+    #[cfg(test)]
+    pub(crate) fn topics_mut(&mut self) -> &mut crate::topic::tree::TopicTree {
+        &mut self.topics
+    }
+
+    #[cfg(test)]
+    pub(crate) fn sessions_mut(&mut self) -> &mut crate::session::table::SessionTable {
+        &mut self.sessions
+    }
+
+    #[cfg(test)]
+    pub(crate) fn configuration_mut(&mut self) -> &mut crate::configuration::Configuration {
+        &mut self.configuration
     }
 
     /// Removes all reference topics, and lets the views begin anew.

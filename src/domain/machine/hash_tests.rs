@@ -30,6 +30,7 @@ fn every_field_counts() {
             members: members.iter().map(|(node, name)| (NodeId(*node), founder(name))).collect(),
             admin_password: password.to_owned(),
             anonymous: false,
+            feature_level: FeatureLevel::OLDEST,
         })
     };
     let added =
@@ -155,7 +156,7 @@ fn every_field_counts() {
         }),
     ];
     for (what, change) in changes {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         fixture.add("a", plain(TopicType::String));
         change(&mut fixture);
         put(what, &fixture.machine);

@@ -1,34 +1,24 @@
 //! Lets the session table recognize the users of issuers, authorities and ticket backends, whose shares are small.
 
-use std::sync::Arc;
-
 use super::Machine;
 use super::budget::is_upkeep;
 use crate::command::Command;
 use crate::context::Context;
 use crate::id::SessionId;
+use crate::legacy::fixed_shares;
 use crate::limits::ClientClass;
-use crate::node::feature_level::FeatureLevel;
-use crate::security::store::SecurityStore;
 use crate::session::table::Allowance;
-use crate::session::table::Identities;
-
-impl Identities for SecurityStore {
-    fn is_external(&self, principal: &str) -> bool {
-        self.split_external(principal).is_some() || self.is_ticket_user(principal)
-    }
-}
 
 impl Machine {
     /// Gives the session table what it needs of the present rules for the next command.
     pub(super) fn note_identities(&mut self, command: &Command, context: &Context) {
-        if context.feature_level >= FeatureLevel::FAIR_SHARES {
+        if context.rules.resources_are_shared_fairly {
             let allowance = self.allowance_for(command, context);
             self.sessions.set_allowance(allowance);
             self.sessions.remainders_mut().has_reserve = true;
-        } else if self.sessions.is_crowded() && context.feature_level >= FeatureLevel::BUDGETS {
-            let store = self.configuration.security().store().clone();
-            self.sessions.set_identities(Some(Arc::new(store)));
+        } else if self.sessions.is_crowded() && context.rules.identities_have_shares {
+            let store = self.configuration.security().store();
+            self.sessions.set_shares(Some(fixed_shares(store)));
         }
     }
 
@@ -90,6 +80,7 @@ mod tests {
     use crate::command::{ChangeSecurity, Command, DetachSession, OpenSession};
     use crate::id::SessionId;
     use crate::limits::{IDENTITY_DETACHED_SESSIONS_MAX, IDENTITY_SESSIONS_BYTES_MAX};
+    use crate::node::feature_level::FeatureLevel;
     use crate::outcome::{Outcome, Rejection};
     use crate::session::record::Usage;
     use crate::session::table::{Bounds, SessionTable};
@@ -104,7 +95,7 @@ add principal "shop" hash "$argon2id$x" ["BACKEND"]"#;
         [("corp:ann", REFUSED), ("shop:ann", REFUSED), ("other:ann", OPENED)];
 
     fn bounded(all: Usage) -> Fixture {
-        let mut fixture = Fixture::of_level(super::FeatureLevel::BUDGETS);
+        let mut fixture = Fixture::of_level(FeatureLevel(7));
         fixture.machine.sessions = SessionTable::bounded(Bounds { all, ..Bounds::default() });
         let expected = fixture.machine.configuration().security().version();
         let (script, sample) = (RULES.to_owned(), ChangeSecurity::sample());

@@ -7,8 +7,8 @@
 
 use super::Machine;
 use crate::command::{Command, NodeStarted};
-use crate::context::work_at;
 use crate::id::{Index, LOCAL, NodeId};
+use crate::legacy::Rules;
 use crate::node::capacity::StateLimit;
 use crate::node::feature_level::FeatureLevel;
 use crate::work::Work;
@@ -20,7 +20,7 @@ impl Machine {
     /// The command with which this local log adopts the rules of a cluster at this level, unless it has them.
     #[must_use]
     pub fn adoption_of(&self, feature_level: FeatureLevel) -> Option<Command> {
-        let is_due = feature_level >= FeatureLevel::PACED_WORK
+        let is_due = Rules::of(feature_level).work_is_paced
             && feature_level > self.configuration.run(CLUSTER).feature_level;
         let incarnation = feature_level.0.into();
         is_due.then_some(Command::NodeStarted(NodeStarted {
@@ -37,8 +37,7 @@ impl Machine {
             true => self.configuration.run(CLUSTER).feature_level,
             false => self.configuration.feature_level(),
         };
-        // A local log at level 7 has recorded only its capacity.
-        work_at(if state_limit.is_some() { level.max(FeatureLevel::BUDGETS) } else { level })
+        Rules::of(level).work(state_limit.is_some())
     }
 
     pub(super) fn is_local_log(&self) -> bool {

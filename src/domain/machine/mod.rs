@@ -20,7 +20,6 @@ mod new_cluster;
 mod quotas;
 pub mod snapshot;
 pub mod steps;
-pub mod upgrade;
 
 use crate::collectors::{CollectorReading, Countable, count_all};
 use crate::command::Command;
@@ -30,7 +29,6 @@ use crate::effect::Event;
 use crate::hash::{ItemKind, item};
 use crate::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
 use crate::node::capacity::StateLimit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::removal::pass::{Inspected, RemovalPass};
 use crate::security::rights::KnownRights;
@@ -265,7 +263,7 @@ impl Machine {
     #[must_use]
     pub fn changes_by_others(&self, session: &Session) -> u32 {
         let selected = session.selected_by_others();
-        if self.configuration.feature_level() < FeatureLevel::SECURITY {
+        if !self.configuration.rules().rights_changes_are_counted {
             return selected;
         }
         let sight = self.configuration.sight_version();

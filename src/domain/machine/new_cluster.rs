@@ -8,7 +8,6 @@ use crate::command::{BeginLineage, CloseSession, Command, NodeLost};
 use crate::configuration::{ClusterIdentity, Configuration};
 use crate::effect::CloseReason;
 use crate::id::{Index, Lineage, NodeId, Origin, Position};
-use crate::node::feature_level::FeatureLevel;
 use crate::node::members::Member;
 use crate::outcome::Outcome;
 use crate::security::audit::{AuditAct, AuditNote};
@@ -61,7 +60,7 @@ impl Machine {
         if self.has_queue() {
             self.sessions.queue_mut().advance(Position::START, Position::end_of_entry(entry));
         }
-        if self.configuration.feature_level() >= FeatureLevel::SECURITY {
+        if self.configuration.rules().keeps_audit_trail {
             let act = if self.has_queue() { AuditAct::Backup } else { AuditAct::Members };
             let note = AuditNote {
                 act,
@@ -128,7 +127,7 @@ impl Machine {
     }
 
     fn has_queue(&self) -> bool {
-        self.configuration.feature_level() >= FeatureLevel::BUDGETS
+        self.configuration.rules().has_message_queue
     }
 
     fn end_sessions(&mut self, ends: impl Fn(&Session) -> bool) {

@@ -10,7 +10,6 @@ use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted
 use super::store::{ConsoleTokens, SecurityStore};
 use crate::id::Index;
 use crate::limits;
-use crate::node::feature_level::FeatureLevel;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -311,22 +310,6 @@ impl VersionedStore {
         next.logins.follow(&store);
         next.store = Arc::new(store);
         (next, kept)
-    }
-
-    /// The lowest feature level that can hold the present rules and revocations.
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
-        let statements =
-            if self.version == 0 { Vec::new() } else { self.store.to_script().statements };
-        let of_rules = statements
-            .iter()
-            .map(|line| line.statement.feature_level().max(FeatureLevel::SECURITY));
-        let of_logins = (self.logins_hash() != 0).then_some(FeatureLevel::BUDGETS);
-        let has_many_issuers = self.store.issuers().count() > limits::LEVEL_7_ISSUERS_MAX;
-        of_rules
-            .chain(of_logins)
-            .chain(has_many_issuers.then_some(FeatureLevel::PROVIDERS))
-            .max()
-            .unwrap_or_default()
     }
 
     /// Whether a principal, its backend or its provider was removed or revoked since the `former` store.

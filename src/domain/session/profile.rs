@@ -12,7 +12,7 @@ pub use crate::id::CLIENT_ID;
 use crate::id::Index;
 use crate::limits::Limit;
 use crate::outcome::Rejection;
-use crate::security::store::{PRINCIPAL_REMOVED, ROLE_CLIENT, ROLE_TOPIC_CONTROL};
+use crate::security::store::PRINCIPAL_REMOVED;
 use crate::session::lists::check_list;
 
 /// Estimated memory of a role or a property without its text, in bytes.
@@ -69,7 +69,7 @@ pub const SIGNING_KEY: &str = "$SigningKey";
 /// The property that identifies the session's token, if that token has a membership list.
 pub const TOKEN_DIGEST: &str = "$TokenDigest";
 /// The property with the keys of those that the session's credentials have given it, separated by spaces. Other credentials
-/// take them away. It is set from [`FeatureLevel::CORRECTIONS`](crate::node::feature_level::FeatureLevel) on.
+/// take them away. It is set from feature level 6 on.
 pub const GRANTED: &str = "$Granted";
 /// The property with the keys of the granted lists that only a controller has set. Renewed credentials do not take them away.
 pub const ASSIGNED: &str = "$Assigned";
@@ -173,17 +173,10 @@ impl Profile {
         Self { reconnect_timeout_ms, ..self.clone() }.sealed()
     }
 
-    /// It was opened when `CLIENT` was the role of those that write topics.
-    #[must_use]
-    pub fn has_former_rights(&self) -> bool {
-        let has = |role: &str| self.roles.iter().any(|own| own == role);
-        has(ROLE_CLIENT) && !has(ROLE_TOPIC_CONTROL) && !self.principal.is_empty()
-    }
-
-    /// The same with the role that lets it write topics.
-    pub(super) fn with_former_rights(&self) -> Self {
+    /// The same with a further role.
+    pub(super) fn with_role(&self, role: &str) -> Self {
         let mut roles = self.roles.clone();
-        roles.push(ROLE_TOPIC_CONTROL.to_owned());
+        roles.push(role.to_owned());
         roles.sort_unstable();
         Self { roles, ..self.clone() }.sealed()
     }

@@ -344,9 +344,9 @@ impl Session {
         self.role_version = self.role_version.wrapping_add(1);
     }
 
-    /// See [`SessionTable::keep_former_rights`](super::table::SessionTable::keep_former_rights).
-    pub(crate) fn keep_former_rights(&mut self) {
-        self.profile = Arc::new(self.profile.with_former_rights());
+    /// Adds a role that it does not have. The checks of its commands so far stay valid.
+    pub(crate) fn grant_role(&mut self, role: &str) {
+        self.profile = Arc::new(self.profile.with_role(role));
     }
 
     /// Notes how often the permissions of roles and the branch mappings had changed when it was opened.

@@ -122,7 +122,7 @@ impl ViewTable {
 
 /// What a view makes of a source, or why it makes nothing: also because apply does not compare it with the selector.
 /// Adds its work to `done`.
-pub(super) fn reading_of(
+fn reading_of(
     topics: &TopicTree,
     view: &View,
     source: &TopicPath,

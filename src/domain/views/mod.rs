@@ -23,7 +23,6 @@
 mod decimal;
 mod derive;
 mod explain;
-mod level_change;
 mod map;
 mod parse;
 mod specification;
@@ -39,7 +38,6 @@ pub use self::specification::ViewSpecification;
 pub use self::table::{View, ViewDefinition, ViewTable};
 
 pub(crate) use self::derive::{CatchUp, derive};
-pub(crate) use self::level_change::SourceChange;
 pub(crate) use self::table::{Claim, Outputs, PassedValue, Passing, Postponed, Progress, Turn};
 pub(crate) use self::timing::{Reading, Waiting, WaitingChange, Window};
 

@@ -21,7 +21,7 @@ pub(super) const ADMIN: SessionId = SessionId(9);
 
 /// The limits of its views are low, and a session of it may do everything.
 pub(super) fn fixture() -> Fixture {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.machine = fixture.machine.with_low_limits();
     let roles = vec!["ADMINISTRATOR".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(ADMIN) }));

@@ -8,7 +8,6 @@ use crate::command::rules::InternalRules;
 use crate::command::samples::Choices;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::topic::tree::TopicTree;
 use crate::work_queue::QueueTable;
@@ -36,8 +35,6 @@ impl StoredCommand for AdvanceQueues {
 }
 
 impl InternalRules for AdvanceQueues {
-    const LEVEL: FeatureLevel = FeatureLevel::WORK_QUEUES;
-
     fn describe(&self, _: &TopicTree) -> String {
         "end the leases, backoffs and delays of jobs".to_owned()
     }

@@ -9,7 +9,6 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::{Position, SessionId};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -56,7 +55,6 @@ impl StoredCommand for ManageQueue {
 
 impl CommandRules for ManageQueue {
     const SENDER: Sender = Sender::Either;
-    const LEVEL: FeatureLevel = FeatureLevel::WORK_QUEUES;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -9,7 +9,6 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::Decision;
 use crate::id::SessionId;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -61,7 +60,6 @@ impl StoredCommand for PutQueue {
 
 impl CommandRules for PutQueue {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::WORK_QUEUES;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

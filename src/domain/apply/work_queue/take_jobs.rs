@@ -14,7 +14,6 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits::Limit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::identity::Identity;
@@ -65,7 +64,6 @@ impl StoredCommand for TakeJobs {
 
 impl CommandRules for TakeJobs {
     const SENDER: Sender = Sender::Either;
-    const LEVEL: FeatureLevel = FeatureLevel::WORK_QUEUES;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

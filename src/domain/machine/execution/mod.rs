@@ -15,8 +15,8 @@ use crate::command::{Command, DeriveTopics, RequestKey, Sender, SetWill};
 use crate::context::{Context, Effects};
 use crate::effect::Event;
 use crate::id::{Index, SessionId};
+use crate::legacy::keep_former_rights;
 use crate::node::capacity::StateLimit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::disclosure::Asker;
 use crate::security::identity::Identity;
@@ -33,10 +33,10 @@ impl Machine {
     ) -> (Index, Outcome) {
         let origin = proposal.origin;
         let LogClock { log_time_ms, wall_time_ms, .. } = self.clock;
-        let feature_level = self.configuration.feature_level();
+        let rules = self.configuration.rules();
         let work = self.work_within(state_limit);
         let context =
-            Context { index, origin, log_time_ms, wall_time_ms, feature_level, state_limit, work };
+            Context { index, origin, log_time_ms, wall_time_ms, rules, state_limit, work };
         if origin.session == SessionId::CLUSTER {
             return (index, self.execute(&context, proposal, None, events));
         }
@@ -72,7 +72,7 @@ impl Machine {
     /// The host has checked the command against other roles or permissions than there are now, and it is permitted
     /// with these too.
     fn still_permits(&mut self, session: SessionId, command: &Command) -> bool {
-        if self.configuration.feature_level() < FeatureLevel::SECURITY {
+        if !self.configuration.rules().stale_commands_are_checked_again {
             // Giving something up needs no rights.
             return matches!(
                 command,
@@ -92,7 +92,7 @@ impl Machine {
         let rights = self.rights.of(self.configuration.security(), Identity::of(session.profile()));
         let principal = session.principal();
         let permitted = authorize(command, &rights, principal, &self.topics);
-        let permitted = match self.configuration.feature_level() >= FeatureLevel::CORRECTIONS {
+        let permitted = match self.configuration.rules().disclosure_needs_permission {
             true => permitted.and_then(|()| {
                 authorize_indirect(command, Asker { rights: &rights, principal }, &self.sessions)
             }),
@@ -147,7 +147,7 @@ impl Machine {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Option<Outcome> {
-        if context.feature_level < FeatureLevel::FAIR_SHARES {
+        if !context.rules.abandoned_locks_yield {
             return None;
         }
         let command = Command::decode(proposal.command.clone()).ok()?;
@@ -179,8 +179,7 @@ impl Machine {
             Err(reason) => return Outcome::Rejected(reason),
         };
         let mut effects = Effects::new(events, context);
-        let former_level = self.configuration.feature_level();
-        let note = match former_level >= FeatureLevel::SECURITY {
+        let note = match context.rules.keeps_audit_trail {
             true => command.audit_note(context.origin.session, &self.sessions),
             false => None,
         };
@@ -221,11 +220,11 @@ impl Machine {
         withdraw_wills_of_ended(effects.own(), topics, sessions, configuration, rights);
         deal(effects.own_mut(), sessions, configuration, rights, context);
         effects.finish();
-        if former_level < FeatureLevel::SECURITY
-            && self.configuration.feature_level() >= FeatureLevel::SECURITY
+        if !context.rules.client_role_only_reads
+            && self.configuration.rules().client_role_only_reads
         {
             // Once in the life of a cluster.
-            self.sessions.keep_former_rights();
+            keep_former_rights(&mut self.sessions);
         }
         if let (Some(note), Ok(outcome)) = (note, &decision)
             && *outcome != Outcome::Unchanged

@@ -15,7 +15,6 @@ use crate::command::RequestKey;
 use crate::context::Context;
 use crate::id::Index;
 use crate::limits::{ClientClass, FairShare, Limit};
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 
 const AGE_MIN_MS: u64 = 10 * 60_000;
@@ -43,7 +42,7 @@ impl Machine {
         context: &Context,
         execute: impl FnOnce(&mut Self) -> Outcome,
     ) -> Result<(Index, Outcome), Rejection> {
-        if context.feature_level < FeatureLevel::IDEMPOTENCY {
+        if !context.rules.accepts_request_keys {
             return Err(Rejection::Undecodable);
         }
         if let Some(first) = self.keyed_answer(key) {

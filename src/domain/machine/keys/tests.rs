@@ -1,6 +1,7 @@
 use super::*;
 use crate::apply::fixture::{Fixture, ONE, open, plain, set, string};
 use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
 use crate::topic::specification::TopicType;
 
 const OTHER: SessionId = SessionId(77);
@@ -36,7 +37,7 @@ fn the_envelope_has_its_stored_bytes() {
 
 #[test]
 fn a_repetition_gets_the_first_answer_for_a_day_also_after_a_snapshot() {
-    let mut fixture = fixture(FeatureLevel::IDEMPOTENCY);
+    let mut fixture = fixture(FeatureLevel::NEWEST);
     assert_eq!(
         write(&mut fixture, ONE, key(1), "missing").1,
         Outcome::Rejected(Rejection::NoSuchTopic)
@@ -54,13 +55,13 @@ fn a_repetition_gets_the_first_answer_for_a_day_also_after_a_snapshot() {
 
 #[test]
 fn a_cluster_with_older_members_cannot_read_a_key() {
-    let (_, outcome, _) = write(&mut fixture(FeatureLevel::BUDGETS), ONE, key(1), "a");
+    let (_, outcome, _) = write(&mut fixture(FeatureLevel(7)), ONE, key(1), "a");
     assert_eq!(outcome, Outcome::Rejected(Rejection::Undecodable));
 }
 
 #[test]
 fn a_full_table_forgets_no_young_key() {
-    let mut fixture = fixture(FeatureLevel::IDEMPOTENCY);
+    let mut fixture = fixture(FeatureLevel::NEWEST);
     write(&mut fixture, ONE, key(0), "a");
     let first = fixture.machine.keyed_answer(key(0)).unwrap().clone();
     for number in 1..CAPACITY_MIN / 2 {

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use super::Machine;
 use crate::limits::SNAPSHOT_RECORD_BYTES;
 
-/// The version that is written. Version 1 ends with a different state hash, in which digests of
+/// The version that is written, at every feature level. Version 1 ends with a different state hash, in which digests of
 /// selections cover their full text. Version 2 has only the names of the members, version 3 no locks, version 4 no
 /// removal policies and wills, version 5 no feature levels
 /// and headers, version 6 no selections by others, version 7 no security store but for passwords, version 8 no handlers
@@ -31,17 +31,6 @@ use crate::limits::SNAPSHOT_RECORD_BYTES;
 /// A reader checks the version and the feature level before anything else. A later level can therefore add items without
 /// a new version, as long as the head keeps the level in its place.
 const VERSION: u8 = 10;
-/// What is written up to feature level 7. The releases of those levels check only the version before they decode the
-/// items, and would take a new item for damage.
-const VERSION_UP_TO_BUDGETS: u8 = 9;
-/// What is written for a cluster whose members cannot all read these: an older version can read it.
-const VERSION_WITHOUT_VIEWS: u8 = 8;
-/// What is written for a cluster whose security store has no revisions: an older version can read it.
-const VERSION_WITHOUT_SECURITY: u8 = 7;
-/// What is written for a cluster whose sessions others cannot control: an older version can read it.
-const VERSION_WITHOUT_CONTROL: u8 = 6;
-/// What is written for a cluster that has used no newer feature level: an older version can read it.
-const VERSION_WITHOUT_LEVELS: u8 = 5;
 /// The oldest that can be read.
 const VERSION_OLDEST: u8 = 1;
 
@@ -73,10 +62,10 @@ mod tests {
     use bytes::{BufMut, BytesMut};
 
     use super::*;
-    use crate::apply::fixture::{Fixture, ONE, with};
+    use crate::apply::fixture::{Fixture, ONE, assert_snapshot, with};
     use crate::command::archive::StoredCommand;
     use crate::command::{Command, SetWill, Subscribe};
-    use crate::machine::invariants;
+    use crate::machine::{fuzzing, invariants};
     use crate::node::feature_level::FeatureLevel;
     use crate::topic::specification::TopicType;
     use crate::topic::tree::removals::RemovalRecord;
@@ -166,17 +155,23 @@ mod tests {
     }
 
     #[test]
-    fn only_levels_above_7_have_a_version_that_earlier_releases_refuse() {
-        for (level, version) in [(5, 9), (6, 9), (7, 9), (8, 10), (9, 10)] {
-            let mut machine = Machine::new();
-            machine.configuration.restore_feature_level(FeatureLevel(level));
-            assert_eq!(whole(&machine)[0], version, "level {level}");
+    fn a_state_of_any_level_comes_back_from_the_current_version() {
+        for level in (FeatureLevel::OLDEST.0..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
+            let mut fixture = Fixture::of_level(level);
+            for command in fuzzing::every_command() {
+                fixture.send(ONE, command.clone());
+                fixture.cluster(command);
+                assert!(fixture.machine.to_records().all(|record| record[0] == VERSION));
+                let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
+                assert_eq!(restored.hash(), fixture.machine.hash(), "level {level}");
+                assert_eq!(restored.configuration().feature_level(), level);
+            }
         }
     }
 
     #[test]
     fn topics_of_messages_and_wills_that_remove_them_keep_their_bytes() {
-        let mut fixture = Fixture::of_level(FeatureLevel::MESSAGING);
+        let mut fixture = Fixture::of_level(FeatureLevel(6));
         let mut will: SetWill = StoredCommand::sample();
         will.will.as_mut().unwrap().removes_topic = true;
         let mut subscribe: Subscribe = StoredCommand::sample();
@@ -195,16 +190,13 @@ mod tests {
         assert_eq!(restored.topics().of_messages().count_of(principal), 1);
         assert_eq!(sessions.usage_of(principal).unprefixed, 1);
         assert!(sessions.wills().get(ONE).unwrap().will.removes_topic);
-        let hex: String = whole(&restored).iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(
-            hex,
-            include_str!("../../../../tests/fixtures/snapshots/v9-message-topics.hex").trim()
-        );
+        let golden = include_str!("../../../../tests/fixtures/snapshots/v9-message-topics.hex");
+        assert_snapshot(&restored, golden);
     }
 
     #[test]
     fn the_author_of_a_policy_follows_its_conditions() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         let policy = "when time after 1 remove '?a//'";
         fixture.add("p", with(TopicType::String, &[("REMOVAL", policy)]));
         let author = b"\x81\0\0\0\0\0\0\0\0\x0b\0\0\0principal 1\x01\0\0\0\x06\0\0\0client";

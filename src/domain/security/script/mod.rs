@@ -51,10 +51,9 @@ mod warnings;
 
 use super::entitlement::RoleLimits;
 use super::permission::Safeguard;
-use super::permission::{GlobalPermission, GlobalPermissions, PathPermissions};
+use super::permission::{GlobalPermissions, PathPermissions};
 use super::store::{Authority, ClaimSource, Issuer, Quota};
 use super::template::PathTemplate;
-use crate::node::feature_level::FeatureLevel;
 use crate::topic::path::TopicPath;
 pub use lexer::{quoted, with_line_feeds};
 
@@ -326,86 +325,6 @@ impl Statement {
             | Self::LimitIdentities { .. }
             | Self::SetSafeguard { .. }
             | Self::AddToken { .. } => false,
-        }
-    }
-
-    /// The feature level that a member needs to parse it.
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::LimitIdentities { .. } | Self::SetSafeguard { .. } => FeatureLevel::FAIR_SHARES,
-            Self::AssignableProperties { .. } => FeatureLevel::MEMBERSHIP,
-            Self::TemplatePermissions { template, .. }
-            | Self::RemoveTemplatePermissions { template, .. }
-                if template.has_modifier() =>
-            {
-                FeatureLevel::MEMBERSHIP
-            }
-            Self::MapProperty { source, .. } if source.is_list || source.prefix.is_some() => {
-                FeatureLevel::MEMBERSHIP
-            }
-            Self::MapProperty { source: ClaimSource { claim, .. }, .. }
-            | Self::MapRoles { claim, .. }
-            | Self::UnmapRoles { claim, .. }
-                if !claim.starts_with('/') =>
-            {
-                FeatureLevel::PROVIDERS
-            }
-            Self::TrustIssuer { issuer, .. } if !issuer.is_plain() => FeatureLevel::PROVIDERS,
-            Self::TrustAuthority { authority, .. } if authority.alternative_name.is_some() => {
-                FeatureLevel::PROVIDERS
-            }
-            _ if self.needs_level_7() => FeatureLevel::BUDGETS,
-            _ => FeatureLevel::OLDEST,
-        }
-    }
-
-    /// Whether members below feature level 7 cannot parse it.
-    fn needs_level_7(&self) -> bool {
-        match self {
-            Self::AddPrincipal { password, .. } | Self::SetPassword { password, .. } => {
-                matches!(password, Password::Hash(hash) if !hash.starts_with(ARGON2ID))
-            }
-            Self::Permissions { permissions, .. } => {
-                permissions.has(GlobalPermission::CreateBackup)
-            }
-            Self::ReserveGroup { .. }
-            | Self::ReleaseGroup(_)
-            | Self::TicketRoles { .. }
-            | Self::AssignableProperties { .. }
-            | Self::TemplatePermissions { .. }
-            | Self::RemoveTemplatePermissions { .. }
-            | Self::LimitBranches { .. }
-            | Self::RemoveLimit(_)
-            | Self::LimitIdentities { .. }
-            | Self::SetSafeguard { .. }
-            | Self::TrustAuthority { .. }
-            | Self::RemoveAuthority(_)
-            | Self::TrustIssuer { .. }
-            | Self::RemoveIssuer(_)
-            | Self::MapRoles { .. }
-            | Self::UnmapRoles { .. }
-            | Self::MapProperty { .. }
-            | Self::UnmapProperty { .. } => true,
-            Self::AnonymousRoles(_)
-            | Self::NamedRoles(_)
-            | Self::DefaultPermissions { .. }
-            | Self::PathPermissions { .. }
-            | Self::RemovePathPermissions { .. }
-            | Self::Includes { .. }
-            | Self::Isolate(_)
-            | Self::Deisolate(_)
-            | Self::LockRole { .. }
-            | Self::RemovePrincipal(_)
-            | Self::AssignRoles { .. }
-            | Self::VerifyPassword { .. }
-            | Self::Anonymous { .. }
-            | Self::TrustProperty { .. }
-            | Self::IgnoreProperty(_)
-            | Self::Handlers(_)
-            | Self::AddToken { .. }
-            | Self::RemoveToken(_)
-            | Self::RemoveTokensOf(_) => false,
         }
     }
 }

@@ -49,7 +49,7 @@ impl Issuer {
     }
 
     /// Whether members at feature level 7 can parse the rule.
-    pub(in crate::security) fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain(&self) -> bool {
         self.audiences.len() == 1 && *self.options == IssuerOptions::default()
     }
 

@@ -38,7 +38,7 @@ pub const ROLE_TOPIC_CONTROL: &str = "TOPIC_CONTROL";
 /// The handler that checks the passwords of this store.
 pub const SYSTEM_HANDLER: &str = "system";
 /// The property of a session whose principal has been removed from this store. Such a session ends when a principal of the
-/// same name is added. It is set from [`FeatureLevel::BUDGETS`](crate::node::feature_level::FeatureLevel) on.
+/// same name is added. It is set from feature level 7 on.
 pub const PRINCIPAL_REMOVED: &str = "$PrincipalRemoved";
 
 /// The rules of a new cluster, without principals.

@@ -82,7 +82,7 @@ impl PathTemplate {
     }
 
     /// Whether a placeholder has `$Each` or `$Escaped`.
-    pub(super) fn has_modifier(&self) -> bool {
+    pub(crate) fn has_modifier(&self) -> bool {
         self.segments
             .iter()
             .any(|it| matches!(it, TemplateSegment::Each(_) | TemplateSegment::Escaped(_)))

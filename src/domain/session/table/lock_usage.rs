@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::SessionTable;
 use crate::id::{Index, SessionId};
 use crate::limits::Limit;
-use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::session::locks::{self, AUTHENTICATOR, Holder, Lock, LockScope, LockTable};
 use crate::session::state::SessionState;
@@ -52,22 +51,20 @@ impl SessionTable {
     /// A session gives up a lock, or its place among those that wait for it. None: it has neither. Otherwise
     /// the session that waited and gets the lock at `index`, if there is one.
     ///
-    /// Those whose clients are gone are passed over, and keep their places, unless all are gone. Below the feature level of
-    /// corrections they are not passed over.
+    /// With `passes_over`, those whose clients are gone are passed over and keep their places, unless all are gone.
     pub(crate) fn release_lock(
         &mut self,
         name: &str,
         session: SessionId,
         index: Index,
-        level: FeatureLevel,
+        passes_over: bool,
     ) -> Option<Option<SessionId>> {
         self.locks.place_of(session, name)?;
         let own: Arc<str> = name.into();
         let Self { locks, by_id, .. } = self;
         let is_there = |session: SessionId| {
             let session = by_id.get(&session);
-            level < FeatureLevel::CORRECTIONS
-                || session.is_some_and(|session| session.state == SessionState::Active)
+            !passes_over || session.is_some_and(|session| session.state == SessionState::Active)
         };
         let next = locks.release(&own, session, index, is_there);
         self.change(session, |session| session.lock_bytes -= locks::place_bytes(name));

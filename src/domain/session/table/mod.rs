@@ -23,7 +23,7 @@ pub(crate) use self::ended_members::EndedMember;
 pub(crate) use self::ending::PageWork;
 use self::messaging::MessagingTable;
 use self::unused::UnusedSessions;
-pub(crate) use self::usage::{Bounds, Identities};
+pub(crate) use self::usage::{Bounds, Shares};
 use super::handlers::HandlerTable;
 use super::locks::LockTable;
 use super::profile::Profile;
@@ -49,7 +49,7 @@ pub struct SessionTable {
     usage: Usage,
     bounds: Bounds,
     /// Set only during a command, and only while the table is crowded.
-    identities: Option<Arc<dyn Identities>>,
+    shares: Option<Arc<dyn Shares>>,
     /// Set only during a command.
     allowance: Option<Allowance>,
     sum: ItemSum,
@@ -297,15 +297,6 @@ impl SessionTable {
         self.remove(id);
         self.insert(session);
         Ok(())
-    }
-
-    /// Before there were scripts, every session with a principal could write topics. Those that are open keep that.
-    pub(crate) fn keep_former_rights(&mut self) {
-        let is_former = |session: &&Session| session.profile().has_former_rights();
-        let former: Vec<SessionId> = self.iter().filter(is_former).map(Session::id).collect();
-        for session in former {
-            self.change(session, Session::keep_former_rights);
-        }
     }
 
     /// Adds a session; there is none of its identifier.

@@ -41,9 +41,10 @@ impl Default for Bounds {
     }
 }
 
-/// Knows the external identities: the principals that no administrator has created, and of which one person may get many.
-pub(crate) trait Identities: Debug + Send + Sync {
-    fn is_external(&self, principal: &str) -> bool;
+/// Gives some principals lower limits than the usual ones.
+pub(crate) trait Shares: Debug + Send + Sync {
+    /// The limits of a principal, while all sessions together have `used` so much.
+    fn bounds_of(&self, principal: &str, used: Usage, bounds: Bounds) -> Usage;
 }
 
 impl SessionTable {
@@ -56,25 +57,15 @@ impl SessionTable {
     }
 
     /// Says who has only a small share during the next command. It is no part of the state.
-    pub(crate) fn set_identities(&mut self, identities: Option<Arc<dyn Identities>>) {
-        self.identities = identities;
+    pub(crate) fn set_shares(&mut self, shares: Option<Arc<dyn Shares>>) {
+        self.shares = shares;
     }
 
-    /// The limits of a principal. At feature level 7, an external identity has a small share of each resource that is more than half used.
-    /// Until then it has the usual share, because thousands of devices may use one certificate.
+    /// The limits of a principal.
     fn bounds_of(&self, principal: &str) -> Usage {
-        let (used, Bounds { all, principal: usual }) = (self.usage, self.bounds);
-        if !self.identities.as_ref().is_some_and(|known| known.is_external(principal)) {
-            return usual;
-        }
-        let share = |of: fn(Usage) -> usize, small: usize| {
-            if of(used) > of(all) / 2 { small } else { of(usual) }
-        };
-        Usage {
-            detached: share(|it| it.detached, limits::IDENTITY_DETACHED_SESSIONS_MAX),
-            bytes: share(|it| it.bytes, limits::IDENTITY_SESSIONS_BYTES_MAX),
-            answers_bytes: share(|it| it.answers_bytes, limits::IDENTITY_SESSIONS_BYTES_MAX),
-            ..usual
+        match &self.shares {
+            Some(shares) => shares.bounds_of(principal, self.usage, self.bounds),
+            None => self.bounds.principal,
         }
     }
 

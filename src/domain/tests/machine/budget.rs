@@ -34,7 +34,7 @@ fn administered(mut fixture: Fixture) -> Fixture {
 
 /// A cluster of one voter that can hold so much.
 fn limited(state_bytes: u64) -> Fixture {
-    let mut fixture = administered(Fixture::newest());
+    let mut fixture = administered(Fixture::new());
     let node = member(&fixture, "n1");
     set_role(&mut fixture, node, Some(MemberRole::Voter));
     report(&mut fixture, node, state_bytes);
@@ -230,7 +230,7 @@ fn the_smallest_voter_decides_and_a_snapshot_keeps_the_limit() {
 
 #[test]
 fn a_cluster_with_members_of_an_earlier_version_has_no_limit() {
-    let mut fixture = Fixture::of_level(FeatureLevel::CORRECTIONS);
+    let mut fixture = Fixture::of_level(FeatureLevel(6));
     let report = SetCapacity { node: member(&fixture, "n1"), state_bytes: 1 };
     let refused = Outcome::Rejected(Rejection::Undecodable);
     assert_eq!(fixture.cluster(Command::SetCapacity(report)).0, refused);
@@ -276,14 +276,14 @@ fn a_slow_removal_takes_short_pages() {
         assert_eq!(fixture.paths().len(), 100);
         pages
     };
-    assert!(pages(FeatureLevel::BUDGETS) > 1);
-    assert_eq!(pages(FeatureLevel::NEWEST), pages(FeatureLevel::BUDGETS));
-    assert_eq!(pages(FeatureLevel::CORRECTIONS), 1, "as members of earlier versions apply it");
+    assert!(pages(FeatureLevel(7)) > 1);
+    assert_eq!(pages(FeatureLevel::NEWEST), pages(FeatureLevel(7)));
+    assert_eq!(pages(FeatureLevel(6)), 1, "as members of earlier versions apply it");
 }
 
 #[test]
 fn level_7_refuses_a_removal_whose_first_comparison_is_too_slow() {
-    let mut fixture = administered(Fixture::of_level(FeatureLevel::BUDGETS));
+    let mut fixture = administered(Fixture::of_level(FeatureLevel(7)));
     fixture.send(ADMIN, put(&["a"; 500].join("/"), 1));
     assert_eq!(remove(&mut fixture, &format!("{SLOW_SELECTOR}//")), Err(Rejection::TooExpensive));
     assert_eq!(remove(&mut fixture, "*[a-c]+//"), Ok(1));
@@ -292,7 +292,7 @@ fn level_7_refuses_a_removal_whose_first_comparison_is_too_slow() {
 
 #[test]
 fn level_7_refuses_many_conditions_on_a_large_value() {
-    let mut fixture = administered(Fixture::of_level(FeatureLevel::BUDGETS));
+    let mut fixture = administered(Fixture::of_level(FeatureLevel(7)));
     fixture.add("document", plain(TopicType::Json));
     let conditional = |conditions: usize| {
         let absent = |number| JsonCondition::absent(format!("/k{number}").parse().unwrap());
@@ -311,7 +311,7 @@ fn level_7_refuses_many_conditions_on_a_large_value() {
 
 #[test]
 fn a_slow_selection_is_compared_with_only_some_earlier_ones() {
-    let mut fixture = administered(Fixture::newest());
+    let mut fixture = administered(Fixture::new());
     let select =
         |selector: String| Command::Select(Select { scope: String::new(), selector, select: true });
     let at = |number: usize| format!("{number:0700}A");
@@ -340,7 +340,7 @@ proptest! {
     ) {
         let text = format!("*(?:{}){reach}", pieces.concat());
         let Ok(selector) = Selector::parse(&text) else { return Ok(()) };
-        let mut fixture = administered(Fixture::newest());
+        let mut fixture = administered(Fixture::new());
         fixture.send_all(ADMIN, paths.iter().map(|at| put(at, 1)));
         let work: usize = paths.iter().map(|at| selector.work(&path(at))).sum();
         let pages = remove(&mut fixture, &text).unwrap();

@@ -1,4 +1,4 @@
-//! Level 7 refuses expensive commands that the levels before and after it accept, and a forecast names what is affected.
+//! Level 7 refuses expensive commands that the levels before and after it accept.
 
 use quorate_domain::command::{
     Command, DeriveTopics, NodeStarted, OpenSession, PutBranchMapping, PutView, RemoveTopics,
@@ -7,7 +7,6 @@ use quorate_domain::command::{
 use quorate_domain::constraint::{Constraint, JsonCondition};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
-use quorate_domain::machine::upgrade::{Circumstances, Consequence};
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::topic::specification::TopicType;
@@ -16,8 +15,8 @@ use quorate_domain::work::Work;
 use crate::machine::fixture::{Fixture, json, opening, path, plain};
 
 const ADMIN: SessionId = SessionId(9);
-const LEVELS: [FeatureLevel; 3] =
-    [FeatureLevel::CORRECTIONS, FeatureLevel::BUDGETS, FeatureLevel::PACED_WORK];
+const LEVELS: [FeatureLevel; 4] =
+    [FeatureLevel(6), FeatureLevel(7), FeatureLevel(8), FeatureLevel::NEWEST];
 const TOO_EXPENSIVE: Outcome = Outcome::Rejected(Rejection::TooExpensive);
 const FOLDING: &str = r"?docs/(?i)[\p{Alpha}_]+-[\p{Alnum}-]+";
 const SLOW_ON_DEEP_PATHS: &str = "*(?:[ -~]?){400}z$|a(?:/a){200}$//";
@@ -93,11 +92,11 @@ fn only_level_7_refuses_expensive_commands() {
         for command in &commands {
             let outcome = fixture.send(ADMIN, command.clone()).0;
             let refusal = outcome.is_rejected().then_some(outcome);
-            let expected = (level == FeatureLevel::BUDGETS).then_some(TOO_EXPENSIVE);
+            let expected = (level == FeatureLevel(7)).then_some(TOO_EXPENSIVE);
             assert_eq!(refusal, expected, "level {level}: {:.200}", format!("{command:?}"));
         }
         let is_removed = fixture.machine.topic_at(&path(&deep_path())).is_none();
-        assert_eq!(is_removed, level != FeatureLevel::BUDGETS);
+        assert_eq!(is_removed, level != FeatureLevel(7));
     }
 }
 
@@ -114,7 +113,7 @@ fn expressions_that_would_compile_for_seconds_are_still_refused() {
 fn views_keep_their_topics_from_level_6_to_level_8() {
     let selecting = format!("map '{SLOW_ON_DEEP_PATHS}' to shown");
     for (specification, source) in [(COPYING, "wave".to_owned()), (&selecting, deep_path())] {
-        let mut fixture = cluster(FeatureLevel::CORRECTIONS);
+        let mut fixture = cluster(FeatureLevel(6));
         assert!(!fixture.send(ADMIN, view(specification)).0.is_rejected());
         store(&mut fixture, &source, &wave(1));
         let shown = |fixture: &Fixture| {
@@ -122,52 +121,30 @@ fn views_keep_their_topics_from_level_6_to_level_8() {
             value.iter().copied().find(u8::is_ascii_digit)
         };
         let mut stepwise = fixture.clone();
-        raise(&mut fixture, FeatureLevel::PACED_WORK);
+        raise(&mut fixture, FeatureLevel(8));
         store(&mut fixture, &source, &wave(2));
         assert_eq!(shown(&fixture), Some(b'2'), "{specification}");
 
-        let consequences = |fixture: &Fixture, level| {
-            let then = Circumstances { level, wall_time_ms: 0, keeps_unset_topics: false };
-            Vec::from_iter(fixture.machine.forecast(then, &|| true).consequences.into_keys())
-        };
-        assert_eq!(consequences(&stepwise, FeatureLevel::PACED_WORK), []);
-        assert_eq!(consequences(&stepwise, FeatureLevel::BUDGETS), [Consequence::ViewLosesSource]);
-        raise(&mut stepwise, FeatureLevel::BUDGETS);
+        raise(&mut stepwise, FeatureLevel(7));
         store(&mut stepwise, &source, &wave(2));
         assert_eq!(shown(&stepwise), None, "logs of level 7 replay as they were applied");
-        let regained = [Consequence::ViewRegainsSource];
-        assert_eq!(consequences(&stepwise, FeatureLevel::PACED_WORK), regained);
-        raise(&mut stepwise, FeatureLevel::PACED_WORK);
+        raise(&mut stepwise, FeatureLevel(8));
         store(&mut stepwise, &source, &wave(3));
         assert_eq!(shown(&stepwise), Some(b'3'), "{specification}");
     }
 }
 
 #[test]
-fn a_forecast_names_the_expressions_that_would_be_refused_and_says_if_it_is_incomplete() {
-    let mut fixture = cluster(FeatureLevel::CORRECTIONS);
-    fixture.send_all(ADMIN, [select(FOLDING), select("?docs/a+"), mapping(300, ".*@customer")]);
-    let then =
-        Circumstances { level: FeatureLevel::BUDGETS, wall_time_ms: 0, keeps_unset_topics: false };
-    let forecast = fixture.machine.forecast(then, &|| true);
-    let expected = ["session tree mine".to_owned(), format!("a selection of session {ADMIN}")];
-    assert_eq!(forecast.consequences[&Consequence::ExpressionRefused].examples, expected);
-    assert!(!forecast.is_cut && fixture.machine.forecast(then, &|| false).is_cut);
-    let then = Circumstances { level: FeatureLevel::PACED_WORK, ..then };
-    assert!(fixture.machine.forecast(then, &|| true).consequences.is_empty());
-}
-
-#[test]
 fn a_local_log_adopts_the_rules_of_level_8_once_and_keeps_them_in_a_snapshot() {
-    let mut fixture = Fixture::of_level(FeatureLevel::SESSION_CONTROL);
+    let mut fixture = Fixture::of_level(FeatureLevel::LOCAL);
     fixture.entry = quorate_domain::id::Index(quorate_domain::id::LOCAL).entry();
     let node = fixture.machine.configuration().members().iter().next().unwrap().0;
     fixture.cluster(Command::SetCapacity(SetCapacity { node, state_bytes: 1 << 30 }));
-    assert_eq!(fixture.machine.adoption_of(FeatureLevel::BUDGETS), None);
-    let adoption = fixture.machine.adoption_of(FeatureLevel::PACED_WORK).unwrap();
+    assert_eq!(fixture.machine.adoption_of(FeatureLevel(7)), None);
+    let adoption = fixture.machine.adoption_of(FeatureLevel(8)).unwrap();
     assert!(!fixture.cluster(adoption).0.is_rejected());
     let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
     assert_eq!(restored.command_work(), Work::PACED);
-    assert_eq!(restored.configuration().feature_level(), FeatureLevel::SESSION_CONTROL);
-    assert_eq!(restored.adoption_of(FeatureLevel::PACED_WORK), None);
+    assert_eq!(restored.configuration().feature_level(), FeatureLevel::LOCAL);
+    assert_eq!(restored.adoption_of(FeatureLevel(8)), None);
 }

@@ -49,7 +49,7 @@ fn pages(state: &mut State, command: &Command) -> Vec<u32> {
 
 #[test]
 fn level_8_closes_a_page_of_sessions_with_many_locks_as_level_6_did() {
-    let (mut state, sessions) = with_many_locks(FeatureLevel::PACED_WORK);
+    let (mut state, sessions) = with_many_locks(FeatureLevel::NEWEST);
     let outcome = control(&mut state.clone(), &sessions, SessionControl::Close);
     assert_eq!(outcome, Outcome::Sessions { count: 70, more: false });
     let command = losing_node(&state);
@@ -58,7 +58,7 @@ fn level_8_closes_a_page_of_sessions_with_many_locks_as_level_6_did() {
 
 #[test]
 fn sessions_with_many_locks_are_closed_detached_and_expired_in_smaller_pages() {
-    let (state, sessions) = with_many_locks(FeatureLevel::BUDGETS);
+    let (state, sessions) = with_many_locks(FeatureLevel(7));
     let mut controlled = state.clone();
     let remove_roles = ["ADMINISTRATOR".to_owned()].into();
     let demote = SessionControl::Change(ProfileChange { remove_roles, ..ProfileChange::default() });

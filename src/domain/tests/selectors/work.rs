@@ -26,7 +26,7 @@ use search::{Random, climb};
 const TOO_EXPENSIVE: Outcome = Outcome::Rejected(Rejection::TooExpensive);
 
 fn at_level_7() -> State {
-    State::at_level(FeatureLevel::BUDGETS, 1)
+    State::at_level(FeatureLevel(7), 1)
 }
 
 #[test]

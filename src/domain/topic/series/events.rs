@@ -9,7 +9,6 @@ use super::retained_range::RetainedRange;
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::TopicId;
 use crate::limits::{PRINCIPAL_BYTES_MAX, SERIES_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::node::feature_level::FeatureLevel;
 use crate::topic::record::DigestedValue;
 use crate::topic::value::{TypedValue, own};
 
@@ -132,13 +131,9 @@ impl Series {
         self.events.last()
     }
 
-    /// The time that the next event has at least, when the cluster's clock shows `wall_time_ms`; below this feature level
-    /// that of the newest event, however far ahead it is.
-    pub(crate) fn least_time_ms(&self, level: FeatureLevel, wall_time_ms: u64) -> u64 {
-        let bound_ms = match level >= FeatureLevel::CORRECTIONS {
-            true => wall_time_ms.saturating_add(AHEAD_MS_MAX),
-            false => u64::MAX,
-        };
+    /// The time that the next event has at least. Events that are far ahead of `wall_time_ms` do not count; without it, all do.
+    pub(crate) fn least_time_ms(&self, wall_time_ms: Option<u64>) -> u64 {
+        let bound_ms = wall_time_ms.map_or(u64::MAX, |now_ms| now_ms.saturating_add(AHEAD_MS_MAX));
         let mut newest = self.events.iter().rev().take(LOOKED_BACK).map(|event| event.timestamp_ms);
         newest.find(|time_ms| *time_ms <= bound_ms).unwrap_or(0)
     }

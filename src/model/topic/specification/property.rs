@@ -3,7 +3,6 @@
 
 use super::Specification;
 use super::owner::{parse_owner, print_owner};
-use crate::node::feature_level::FeatureLevel;
 use crate::topic::series::retained_range::RetainedRange;
 
 /// A property and the texts that it can have, the default first.
@@ -13,12 +12,10 @@ pub(super) struct Property {
     pub(super) legal: &'static str,
     /// Copies and reference topics take it from their source, and a view can set it.
     is_inherited: bool,
-    /// The feature level from which a command may set it: older nodes cannot decode it.
-    level: FeatureLevel,
 }
 
 /// All properties, in the order of their keys. Copies and reference topics inherit only the rows marked `.inherited()`. A
-/// new row needs `.since(…)` with the newest feature level.
+/// new row needs the newest feature level in the domain's `legacy/levels.rs`, because older nodes cannot decode it.
 pub(super) const PROPERTIES: &[Property] = &[
     row("COMPRESSION", &["low", "off", "medium", "high"], "off, low, medium or high").inherited(),
     row(
@@ -34,7 +31,7 @@ pub(super) const PROPERTIES: &[Property] = &[
     switch("PUBLISH_VALUES_ONLY").inherited(),
     row(REMOVAL, &[], "a removal policy"),
     switch(TIDY_ON_UNSUBSCRIBE).inherited(),
-    switch(TIME_SERIES).since(FeatureLevel::VIEWS),
+    switch(TIME_SERIES),
     row(
         RETAINED_RANGE,
         &["limit 10"],
@@ -54,7 +51,7 @@ pub(super) const RETAINED_RANGE: &str = "TIME_SERIES_RETAINED_RANGE";
 pub(super) const EVENT_VALUE_TYPE: &str = "TIME_SERIES_EVENT_VALUE_TYPE";
 
 const fn row(key: &'static str, values: &'static [&'static str], legal: &'static str) -> Property {
-    Property { key, values, legal, is_inherited: false, level: FeatureLevel::OLDEST }
+    Property { key, values, legal, is_inherited: false }
 }
 
 /// A property that is `false` by default, so a specification has its key only if it is `true`.
@@ -79,13 +76,6 @@ pub(super) fn listed_keys() -> String {
 }
 
 impl Specification {
-    /// The lowest feature level at which the log may contain it.
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        let set = PROPERTIES.iter().filter(|property| self.properties.contains_key(property.key));
-        set.map(|property| property.level).max().unwrap_or(FeatureLevel::OLDEST)
-    }
-
     /// Values that wait for a session when it deselects the topic are not sent.
     #[must_use]
     pub fn is_tidy(&self) -> bool {
@@ -100,10 +90,6 @@ pub(super) const KEYS_NOT_BUILT: [&str; 2] = ["SCHEMA", "TIME_SERIES_SUBSCRIPTIO
 impl Property {
     const fn inherited(self) -> Self {
         Self { is_inherited: true, ..self }
-    }
-
-    const fn since(self, level: FeatureLevel) -> Self {
-        Self { level, ..self }
     }
 
     /// The one text for a value that it can have.

@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn topics_keep_their_specifications_whether_these_are_remembered_or_not() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         // Every other topic has one of more specifications than are remembered.
         for number in 0..4 * REMEMBERED_MAX {
             let policy = format!("when time after {}", 1 + number % (REMEMBERED_MAX + 1));

@@ -6,7 +6,7 @@ use crate::collectors::Collector;
 use crate::configuration::NodeRun;
 use crate::id::{Index, NodeId, SessionId, TopicId};
 use crate::machine::Machine;
-use crate::machine::snapshot::{VERSION_WITHOUT_LEVELS, WITH_AUTHOR};
+use crate::machine::snapshot::WITH_AUTHOR;
 use crate::node::members::Member;
 use crate::outcome::Outcome;
 use crate::security::audit::AuditRecord;
@@ -33,16 +33,14 @@ use crate::views::{
     Window,
 };
 
-pub(super) fn put_head(record: &mut BytesMut, machine: &Machine, version: u8) {
+pub(super) fn put_head(record: &mut BytesMut, machine: &Machine) {
     record.put_u64_le(machine.applied());
     record.put_u64_le(machine.log_time_ms());
     record.put_u64_le(machine.wall_time_ms());
     record.put_u64_le(machine.topics().next_id());
     record.put_u8(u8::from(machine.configuration().anonymous()));
     record.put_u64_le(machine.configuration().members().changed());
-    if version > VERSION_WITHOUT_LEVELS {
-        record.put_u8(machine.configuration().feature_level().0);
-    }
+    record.put_u8(machine.configuration().feature_level().0);
 }
 
 pub(super) fn put_identity(record: &mut BytesMut, machine: &Machine) {
@@ -59,12 +57,10 @@ pub(super) fn put_member(record: &mut BytesMut, node: NodeId, member: &Member) {
     put_text(record, &member.name);
 }
 
-pub(super) fn put_run(record: &mut BytesMut, node: NodeId, run: &NodeRun, version: u8) {
+pub(super) fn put_run(record: &mut BytesMut, node: NodeId, run: &NodeRun) {
     record.put_u64_le(node.0);
     record.put_u64_le(run.incarnation);
-    if version > VERSION_WITHOUT_LEVELS {
-        record.put_u8(run.feature_level.0);
-    }
+    record.put_u8(run.feature_level.0);
 }
 
 pub(super) fn put_principal(record: &mut BytesMut, principal: &str, password: &str) {

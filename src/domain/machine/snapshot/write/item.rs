@@ -144,23 +144,23 @@ impl Item<'_> {
         }
     }
 
-    pub(super) fn put(&self, record: &mut BytesMut, version: u8) {
+    pub(super) fn put(&self, record: &mut BytesMut) {
         record.put_u8(self.kind());
         let at = record.len();
         record.put_u32_le(0);
-        self.put_body(record, version);
+        self.put_body(record);
         let length = (record.len() - at - 4) as u32;
         if let Some(mut place) = record.get_mut(at..at + 4) {
             place.put_u32_le(length);
         }
     }
 
-    fn put_body(&self, record: &mut BytesMut, version: u8) {
+    fn put_body(&self, record: &mut BytesMut) {
         match self {
-            Self::Head(machine) => body::put_head(record, machine, version),
+            Self::Head(machine) => body::put_head(record, machine),
             Self::Identity(machine) => body::put_identity(record, machine),
             Self::Member(node, member) => body::put_member(record, *node, member),
-            Self::Run(node, run) => body::put_run(record, *node, run, version),
+            Self::Run(node, run) => body::put_run(record, *node, run),
             Self::Principal(name, password) => body::put_principal(record, name, password),
             Self::Topic(topic) => body::put_topic(record, topic),
             Self::Event(event) => body::put_event(record, event),

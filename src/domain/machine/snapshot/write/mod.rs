@@ -6,13 +6,9 @@ mod item;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use self::item::Item;
-use super::{
-    VERSION, VERSION_UP_TO_BUDGETS, VERSION_WITHOUT_CONTROL, VERSION_WITHOUT_LEVELS,
-    VERSION_WITHOUT_SECURITY, VERSION_WITHOUT_VIEWS,
-};
+use super::VERSION;
 use crate::id::Position;
 use crate::machine::Machine;
-use crate::node::feature_level::FeatureLevel;
 use crate::security::revisions::VersionedStore;
 use crate::security::store::SecurityStore;
 use crate::session::record::Session;
@@ -24,7 +20,6 @@ use crate::views::ViewTable;
 /// Packs items into records.
 pub(super) struct Records<'a> {
     items: Box<dyn Iterator<Item = Item<'a>> + 'a>,
-    version: u8,
     record_bytes: usize,
     /// The first item of the next record, which did not fit into the last.
     carried: BytesMut,
@@ -74,18 +69,7 @@ impl<'a> Records<'a> {
                 std::iter::once(Item::WorkQueue(it)).chain(it.jobs().map(Item::Job))
             }))
             .chain(std::iter::once(Item::End(machine)));
-        let runs = configuration.runs().map(|(_, run)| run.feature_level);
-        let version = match configuration.feature_level() {
-            level if level > FeatureLevel::BUDGETS => VERSION,
-            level if level >= FeatureLevel::VIEWS => VERSION_UP_TO_BUDGETS,
-            level if level >= FeatureLevel::SECURITY => VERSION_WITHOUT_VIEWS,
-            level if level >= FeatureLevel::SESSION_CONTROL => VERSION_WITHOUT_SECURITY,
-            level if runs.fold(level, FeatureLevel::max) > FeatureLevel::OLDEST => {
-                VERSION_WITHOUT_CONTROL
-            }
-            _ => VERSION_WITHOUT_LEVELS,
-        };
-        Self { items: Box::new(items), version, record_bytes, carried: BytesMut::new() }
+        Self { items: Box::new(items), record_bytes, carried: BytesMut::new() }
     }
 }
 
@@ -94,12 +78,12 @@ impl Iterator for Records<'_> {
 
     fn next(&mut self) -> Option<Bytes> {
         let mut record = BytesMut::new();
-        record.put_u8(self.version);
+        record.put_u8(VERSION);
         record.unsplit(std::mem::take(&mut self.carried));
         let mut is_empty = record.len() == 1;
         for item in self.items.by_ref() {
             let start = record.len();
-            item.put(&mut record, self.version);
+            item.put(&mut record);
             if record.len() > self.record_bytes && !is_empty {
                 self.carried = record.split_off(start);
                 return Some(record.freeze());

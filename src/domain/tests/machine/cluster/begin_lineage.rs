@@ -4,6 +4,7 @@ use quorate_domain::command::{BeginLineage, BootstrapCluster, Command};
 use quorate_domain::configuration::ClusterIdentity;
 use quorate_domain::effect::Effect;
 use quorate_domain::id::{ClusterId, Lineage};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 
 use crate::machine::fixture::Fixture;
@@ -19,6 +20,7 @@ fn positions_belong_to_the_newest() {
         members: [].into(),
         admin_password: String::new(),
         anonymous: false,
+        feature_level: FeatureLevel::OLDEST,
     });
     fixture.cluster(bootstrap);
     assert_eq!(fixture.cluster(begin(5)), (Outcome::Unchanged, vec![]));

@@ -20,7 +20,7 @@ fn started_at(node: NodeId, incarnation: u64, feature_level: FeatureLevel) -> Co
 
 #[test]
 fn the_cluster_has_the_level_that_all_members_have() {
-    let mut fixture = Fixture::empty();
+    let mut fixture = Fixture::empty_at(FeatureLevel::OLDEST);
     for name in ["n1", "n2"] {
         let add = AddMember { name: name.to_owned(), nonce: 1, replica: false };
         fixture.cluster(Command::AddMember(add));
@@ -45,7 +45,7 @@ fn the_cluster_has_the_level_that_all_members_have() {
 
 #[test]
 fn an_older_member_that_is_removed_no_longer_counts() {
-    let mut fixture = Fixture::empty();
+    let mut fixture = Fixture::empty_at(FeatureLevel::OLDEST);
     for name in ["n1", "n2"] {
         let add = AddMember { name: name.to_owned(), nonce: 1, replica: true };
         fixture.cluster(Command::AddMember(add));

@@ -30,7 +30,7 @@ fn replace(principal: &str, hash: &str, count: usize) -> Command {
 
 #[test]
 fn a_cluster_with_older_members_refuses_imported_hashes() {
-    let mut fixture = Fixture::of_level(FeatureLevel::MESSAGING);
+    let mut fixture = Fixture::of_level(FeatureLevel(6));
     assert_eq!(change(&mut fixture, IMPORT), Outcome::Rejected(Rejection::InvalidScript));
 }
 
@@ -38,7 +38,7 @@ fn a_cluster_with_older_members_refuses_imported_hashes() {
 fn a_hash_is_replaced_in_every_version_and_makes_none() {
     // With many later changes, the import is no longer among the kept revisions.
     for later in [1, 120] {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::new();
         assert_eq!(change(&mut fixture, IMPORT), Outcome::Done);
         for _ in 0..later {
             assert_eq!(change(&mut fixture, "isolate path \"a\""), Outcome::Done);
@@ -58,7 +58,7 @@ fn a_hash_is_replaced_in_every_version_and_makes_none() {
 
 #[test]
 fn a_late_replacement_restores_no_password_and_no_principal() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let script = format!(
         "{IMPORT}set password \"ann\" hash \"$argon2id$changed\"\nremove principal \"bob\""
     );
@@ -75,7 +75,7 @@ fn a_late_replacement_restores_no_password_and_no_principal() {
 
 #[test]
 fn refusals() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     assert_eq!(change(&mut fixture, IMPORT), Outcome::Done);
     for (command, reason) in [
         (replace("ann", "no hash", 1), Rejection::InvalidScript),

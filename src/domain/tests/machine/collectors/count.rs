@@ -28,7 +28,7 @@ const ADMIN: SessionId = SessionId(3);
 
 /// With the session [`ADMIN`] beside those of [`Fixture::newest`].
 fn fixture() -> Fixture {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     open(&mut fixture, ADMIN, "admin", NODE);
     fixture
 }

@@ -8,7 +8,6 @@ use quorate_domain::topic::specification::TopicType;
 
 use super::{Public, put};
 use crate::machine::fixture::{json, path, set, with};
-use quorate_domain::machine::upgrade::{Circumstances, Consequence};
 
 fn add(at: &str, key: &str, value: &str) -> Command {
     Command::AddTopic(AddTopic {
@@ -26,7 +25,7 @@ fn only_ownership_from_a_backend_opens_a_closed_branch() {
     for (level, grantor, opens) in [
         (FeatureLevel::NEWEST, "USER", false),
         (FeatureLevel::NEWEST, "TOPIC_CONTROL", true),
-        (FeatureLevel::BUDGETS, "USER", true),
+        (FeatureLevel(7), "USER", true),
     ] {
         let mut public = Public::at(level);
         let grantor = public.open("app:ann", grantor).unwrap();
@@ -44,7 +43,7 @@ fn only_a_subscriber_that_may_read_keeps_a_topic() {
     for (level, role, keeps) in [
         (FeatureLevel::NEWEST, "GUEST", false),
         (FeatureLevel::NEWEST, "USER", true),
-        (FeatureLevel::BUDGETS, "GUEST", true),
+        (FeatureLevel(7), "GUEST", true),
     ] {
         let mut public = Public::at(level);
         let author = public.open("app:bob", "USER").unwrap();
@@ -53,16 +52,6 @@ fn only_a_subscriber_that_may_read_keeps_a_topic() {
         let select = Select { scope: String::new(), selector: "?.*//".to_owned(), select: true };
         assert!(public.permits(subscriber, Command::Select(select)));
         assert_eq!(public.0.machine.removal_pass(None, 2_000, 6_000_000).due.is_empty(), keeps);
-        let then = Circumstances {
-            level: FeatureLevel::NEWEST,
-            wall_time_ms: 0,
-            keeps_unset_topics: true,
-        };
-        let changes = public.0.machine.forecast(then, &|| true).consequences;
-        assert_eq!(
-            changes.contains_key(&Consequence::PolicyLosesSubscribers),
-            level < FeatureLevel::NEWEST
-        );
     }
 }
 

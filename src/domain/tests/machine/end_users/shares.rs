@@ -111,7 +111,7 @@ fn one_and_then_a_hundred_users_leave_some_of_every_pool() {
 fn a_role_limits_each_identity_also_after_a_snapshot_but_no_administrator() {
     let rule = r#"limit each identity with role "CLIENT" to 2 sessions 16 KiB"#;
     assert_eq!(
-        Public::at(FeatureLevel::BUDGETS).change(rule),
+        Public::at(FeatureLevel(7)).change(rule),
         Outcome::Rejected(Rejection::InvalidScript)
     );
     let mut public = Public::new();

@@ -46,7 +46,7 @@ fn golden_of_version_2(command: &Command) {
 }
 
 #[test]
-fn a_bootstrap_names_the_directories_of_its_members_from_version_2_on() {
+fn a_bootstrap_names_directories_from_version_2_on_and_a_level_from_version_3_on() {
     let Command::BootstrapCluster(mut bootstrap) = fuzzing::every_command()
         .into_iter()
         .find(|command| matches!(command, Command::BootstrapCluster(_)))
@@ -57,7 +57,12 @@ fn a_bootstrap_names_the_directories_of_its_members_from_version_2_on() {
     for (nonce, member) in (0x31..).zip(bootstrap.members.values_mut()) {
         member.nonce = nonce;
     }
-    golden_of_version_2(&Command::BootstrapCluster(bootstrap));
+    golden_of_version_2(&Command::BootstrapCluster(bootstrap.clone()));
+    bootstrap.feature_level = FeatureLevel(9);
+    golden_of_version_2(&Command::BootstrapCluster(bootstrap.clone()));
+    bootstrap.feature_level = FeatureLevel(0);
+    let bytes = Command::BootstrapCluster(bootstrap).encode();
+    assert_eq!(Command::decode(bytes), Err(CommandError::Malformed));
 }
 
 #[test]
@@ -115,7 +120,7 @@ fn what_a_session_has_asked_for_names_it_from_version_2_on() {
         Command::ChangeSecurity(ChangeSecurity { asked_by, ..ChangeSecurity::sample() }),
     ] {
         golden_of_version_2(&command);
-        assert_eq!(command.feature_level(), FeatureLevel::VIEWS);
+        assert_eq!(command.feature_level(), FeatureLevel(5));
     }
 }
 

@@ -21,13 +21,16 @@ use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_domain::topic::value::TypedValue;
 
 use crate::machine::fixture::{
-    Fixture, ONE, TWO, open, opening, path, plain, string, update, with,
+    Fixture, ONE, TWO, assert_snapshot, open, opening, path, plain, string, update, with,
 };
 use crate::machine::sample::Sample;
 
 /// A machine with something of everything.
 fn fixture() -> Fixture {
-    let mut fixture = Fixture::new();
+    filled(Fixture::new())
+}
+
+fn filled(mut fixture: Fixture) -> Fixture {
     fixture.cluster(open(SessionId(3)));
     for command in fuzzing::every_command() {
         // As the cluster, then as a session: at most one of them is refused.
@@ -120,7 +123,18 @@ fn records_are_pages() {
 
 #[test]
 fn every_cut_and_every_damaged_byte_is_an_error() {
-    let bytes = whole(&fixture().machine);
+    check_damage(&filled(Fixture::of_level(FeatureLevel::OLDEST)).machine, |_, _| false);
+}
+
+/// The security rules are stored as a script, whose keywords have the same meaning in either case.
+#[test]
+fn only_the_case_of_a_keyword_can_change_in_a_snapshot_with_rules() {
+    check_damage(&fixture().machine, |byte, damaged| byte.eq_ignore_ascii_case(&damaged));
+}
+
+/// Every cut is an error. So is every damaged byte, unless it `may_be_same` and gives the same state.
+fn check_damage(machine: &Machine, may_be_same: fn(u8, u8) -> bool) {
+    let bytes = whole(machine);
     for cut in 0..bytes.len() {
         let cut = Bytes::copy_from_slice(&bytes[..cut]);
         assert!(Machine::from_records([cut.clone()]).is_err(), "cut at {}", cut.len());
@@ -130,15 +144,18 @@ fn every_cut_and_every_damaged_byte_is_an_error() {
         for bit in [at % 8, (at + 3) % 8] {
             let mut damaged = BytesMut::from(&bytes[..]);
             damaged[at] ^= 1 << bit;
-            let read = Machine::from_records([damaged.freeze()]);
-            assert!(read.is_err(), "bit {bit} of byte {at}");
+            let may_be_same = may_be_same(bytes[at], damaged[at]);
+            if let Ok(read) = Machine::from_records([damaged.freeze()]) {
+                let near = String::from_utf8_lossy(&bytes[at.saturating_sub(20)..=at]);
+                assert!(may_be_same && whole(&read) == bytes, "bit {bit} of byte {at}: {near:?}");
+            }
         }
     }
 }
 
 #[test]
 fn the_events_of_a_time_series_come_back() {
-    let mut fixture = Fixture::of_level(FeatureLevel::VIEWS);
+    let mut fixture = Fixture::of_level(FeatureLevel(5));
     let roles = vec!["TOPIC_CONTROL".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(SessionId(3)) }));
     let series = fixture.add("s", with(TopicType::String, &[("TIME_SERIES", "true")]));
@@ -158,8 +175,7 @@ fn the_events_of_a_time_series_come_back() {
     assert_eq!(events(&restored).unwrap().len(), 3);
     let bytes = whole(&fixture.machine);
     let golden = include_str!("../../../../../tests/fixtures/snapshots/v9-series.hex");
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(hex, golden.trim());
+    assert_snapshot(&fixture.machine, golden);
     for at in 0..bytes.len() {
         let mut damaged = BytesMut::from(&bytes[..]);
         damaged[at] ^= 1 << (at % 8);
@@ -169,7 +185,7 @@ fn the_events_of_a_time_series_come_back() {
 
 #[test]
 fn subscriptions_receipts_and_remainders_keep_their_bytes() {
-    let mut fixture = Fixture::of_level(FeatureLevel::MESSAGING);
+    let mut fixture = Fixture::of_level(FeatureLevel(6));
     let subscribe = |name: &str| Subscribe { name: name.to_owned(), ..Sample::sample() };
     let mut message: PublishMessage = Sample::sample();
     message.options.transient = true;
@@ -191,11 +207,8 @@ fn subscriptions_receipts_and_remainders_keep_their_bytes() {
     let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
     assert_eq!(invariants::check(&restored), Ok(()));
     assert!(restored.sessions().remainder_for(ONE, |_, _| true, |_, _| true).is_some());
-    let hex: String = whole(&restored).iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(
-        hex,
-        include_str!("../../../../../tests/fixtures/snapshots/v9-messaging.hex").trim()
-    );
+    let golden = include_str!("../../../../../tests/fixtures/snapshots/v9-messaging.hex");
+    assert_snapshot(&restored, golden);
 }
 
 /// A released layout never changes; a different one is a new version.
@@ -210,19 +223,18 @@ fn the_bytes_do_not_change() {
         fixture.send(ONE, Command::SetWill(Sample::sample()));
         fixture
     };
-    let hex = |machine: &Machine| -> String {
-        whole(machine).iter().map(|byte| format!("{byte:02x}")).collect()
-    };
-    // An older version can read the state of a cluster that it may still return to.
     let golden = include_str!("../../../../../tests/fixtures/snapshots/v5.hex");
-    assert_eq!(hex(&with_everything(Fixture::new()).machine), golden.trim());
-    let mut newest = with_everything(Fixture::of_level(FeatureLevel::UPDATE_OPTIONS));
+    assert_snapshot(
+        &with_everything(Fixture::empty_at(FeatureLevel::OLDEST).with_sessions()).machine,
+        golden,
+    );
+    let mut newest = with_everything(Fixture::of_level(FeatureLevel(2)));
     let update = AnyUpdate::ByPath(SetByPath { path: path("a/b"), value: string("y") });
     let headers = Headers::new([("unit", "m")]).unwrap();
     let options = UpdateOptions { headers, ..UpdateOptions::default() };
     newest.send(ONE, Command::UpdateWith(UpdateWith { update, options }));
     let golden = include_str!("../../../../../tests/fixtures/snapshots/v6.hex");
-    assert_eq!(hex(&newest.machine), golden.trim());
+    assert_snapshot(&newest.machine, golden);
     let controlled = |mut fixture: Fixture| {
         let selector = "?a//".to_owned();
         let (scope, select) = (Some(String::new()), true);
@@ -231,12 +243,12 @@ fn the_bytes_do_not_change() {
         fixture.send(ONE, Command::ControlSessions(ControlSessions { sessions, control }));
         fixture
     };
-    let older = controlled(with_everything(Fixture::of_level(FeatureLevel::SESSION_CONTROL)));
+    let older = controlled(with_everything(Fixture::of_level(FeatureLevel(3))));
     let golden = include_str!("../../../../../tests/fixtures/snapshots/v7.hex");
-    assert_eq!(hex(&older.machine), golden.trim());
+    assert_snapshot(&older.machine, golden);
     let secured = |level| {
         let mut fixture = controlled(with_everything(Fixture::of_level(level)));
-        if level >= FeatureLevel::VIEWS {
+        if level >= FeatureLevel(5) {
             fixture.send(TWO, Command::RegisterHandler(Sample::sample()));
             let roles = vec!["ADMINISTRATOR".to_owned()];
             let open = OpenSession { roles, ..opening(SessionId(4)) };
@@ -260,13 +272,13 @@ fn the_bytes_do_not_change() {
         fixture.cluster(open(SessionId(3)));
         fixture
     };
-    let older = secured(FeatureLevel::SECURITY);
+    let older = secured(FeatureLevel(4));
     let golden = include_str!("../../../../../tests/fixtures/snapshots/v8.hex");
-    assert_eq!(hex(&older.machine), golden.trim());
-    let newest = secured(FeatureLevel::VIEWS);
+    assert_snapshot(&older.machine, golden);
+    let newest = secured(FeatureLevel(5));
     assert_eq!(newest.machine.sessions().handlers().len(), 1);
     let golden = include_str!("../../../../../tests/fixtures/snapshots/v9.hex");
-    assert_eq!(hex(&newest.machine), golden.trim());
+    assert_snapshot(&newest.machine, golden);
     let restored = Machine::from_records(newest.machine.to_records()).unwrap();
     let security = |machine: &Machine| machine.configuration().security().clone();
     assert_eq!(security(&restored), security(&newest.machine));

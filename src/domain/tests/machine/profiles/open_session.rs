@@ -44,7 +44,7 @@ fn the_same_again_changes_nothing() {
 
 #[test]
 fn a_late_copy_does_not_open_a_session_that_has_ended() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let (session, reason) = (SessionId(7), CloseReason::Expired);
     let copy = Command::OpenSession(OpenSession { seen: fixture.entry, ..opening(session) });
     assert_eq!(fixture.cluster(copy.clone()).0, Outcome::Session { epoch: 1 });

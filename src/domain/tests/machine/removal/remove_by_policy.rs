@@ -55,7 +55,7 @@ fn close(fixture: &mut Fixture, session: SessionId) {
 
 #[test]
 fn a_branch_is_removed_once_when_the_last_session_that_added_it_has_ended() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     let policy = "when this session closes remove '?a//'";
     let id = fixture.add("a", removed(policy));
     fixture.add("a/b", plain(TopicType::String));
@@ -79,7 +79,7 @@ fn a_branch_is_removed_once_when_the_last_session_that_added_it_has_ended() {
 
 #[test]
 fn a_policy_removes_what_its_author_may_remove_by_then() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     for at in ["mine/a", "mine/closed/b", "vault/c"] {
         fixture.add(at, plain(TopicType::String));
     }
@@ -108,7 +108,7 @@ fn a_policy_removes_what_its_author_may_remove_by_then() {
 /// A leader would propose the removal again and again.
 #[test]
 fn a_policy_whose_author_may_remove_nothing_is_not_due() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.add("a", plain(TopicType::String));
     fixture.add("p", removed("when time after 1 remove '?a//'"));
     let pass = fixture.machine.removal_pass(None, fixture.log_time_ms, 10_000_000);
@@ -118,7 +118,7 @@ fn a_policy_whose_author_may_remove_nothing_is_not_due() {
 #[test]
 fn what_the_author_may_not_remove_takes_few_commands() {
     // From the next level on, such topics do not fill a page at all.
-    let mut fixture = Fixture::of_level(FeatureLevel::CORRECTIONS);
+    let mut fixture = Fixture::of_level(FeatureLevel(6));
     let add = |number: usize| {
         let path = TopicPath::parse(&format!("z/{number:04}")).unwrap();
         let specification = plain(TopicType::String);
@@ -148,7 +148,7 @@ fn a_topic_without_updates_is_removed_after_the_period() {
 
 #[test]
 fn conditions_hold_for_their_period_without_a_break() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     let select = |select| {
         let (scope, selector) = (String::new(), "?a//".to_owned());
         Command::Select(Select { scope, select, selector })
@@ -169,7 +169,7 @@ fn conditions_hold_for_their_period_without_a_break() {
 
 #[test]
 fn the_conditions_are_checked_again_and_the_topic_with_the_policy_is_the_last() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     let id = fixture.add("a", removed("when time after 5050000 remove '?a//'"));
     let add = |number| {
         let path = TopicPath::parse(&format!("a/{number:04}")).unwrap();

@@ -12,7 +12,7 @@ use crate::machine::fixture::{Fixture, ONE, opening, path, plain};
 use crate::machine::sample::Sample;
 
 fn fixture(paths: &[&str]) -> Fixture {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     for at in paths {
         fixture.add(at, plain(TopicType::Json));
     }
@@ -53,7 +53,7 @@ fn it_starts_at_the_given_path() {
 #[test]
 fn pages_have_bounds_and_join() {
     let names: Vec<String> = (0..PAGE_ITEMS_MAX + 5).map(|i| format!("p/{i:05}")).collect();
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     let add = |name: &String| {
         Command::AddTopic(AddTopic { path: path(name), specification: plain(TopicType::Json) })
     };
@@ -70,7 +70,7 @@ fn pages_have_bounds_and_join() {
 
 #[test]
 fn the_answer_names_no_topic_that_the_sender_may_not_know_of() {
-    for level in [FeatureLevel::CORRECTIONS, FeatureLevel::BUDGETS] {
+    for level in [FeatureLevel(6), FeatureLevel(7)] {
         names_no_unknown_topic(level);
     }
 }
@@ -97,7 +97,7 @@ fn names_no_unknown_topic(level: FeatureLevel) {
     let next = |next| Outcome::Removed { count: 0, next };
     assert_eq!(ask(&fixture, "?vault//"), next(None));
     // From the level of budgets on, only the number of visits ends a page of topics that the sender may not remove.
-    let pages = if level < FeatureLevel::BUDGETS { 1 } else { 2 };
+    let pages = if level < FeatureLevel(7) { 1 } else { 2 };
     for page in 0..pages {
         let is_last = page + 1 == pages;
         assert_eq!(ask(&fixture, "?.*//"), next(is_last.then(|| path("zoo"))));

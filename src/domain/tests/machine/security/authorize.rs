@@ -37,7 +37,7 @@ fn a_refused_update_by_identifier_names_only_a_readable_path() {
         set \"R\" path \"users/ann\" permissions [READ_TOPIC UPDATE_TOPIC]";
     let rules = SecurityStore::defaults().changed(&Script::parse(rules).unwrap(), "").unwrap();
     let rights = rules.rights(&["R".to_owned()]);
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     for (name, expected) in [
         ("users/ann/note", None),
         ("prices/gold", Some("this needs the permission UPDATE_TOPIC at prices/gold")),
@@ -51,7 +51,7 @@ fn a_refused_update_by_identifier_names_only_a_readable_path() {
 
 #[test]
 fn what_may_concern_another_topic_by_then_is_not_decided() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let known = fixture.add("a", plain(TopicType::String));
     let topics = fixture.machine.topics();
     let (all, none) = (Rights::all(), Rights::default());

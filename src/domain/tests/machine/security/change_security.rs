@@ -23,7 +23,7 @@ fn change(expected: u64, script: &str) -> Command {
 
 #[test]
 fn each_change_expects_a_version_and_makes_the_next() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let lock = "set \"CLIENT\" path \"a\" permissions []";
     assert_eq!(fixture.cluster(change(0, lock)), (Outcome::Done, vec![Effect::Configuration]));
     let rejected = |reason| (Outcome::Rejected(reason), vec![]);
@@ -46,7 +46,7 @@ fn each_change_expects_a_version_and_makes_the_next() {
 
 #[test]
 fn open_sessions_and_their_wills_follow_their_principal() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let add = "set roles for named sessions []\n\
         add principal \"principal 1\" hash \"$argon2id$x\" [\"client\"]";
     assert_eq!(fixture.cluster(change(0, add)).0, Outcome::Done);
@@ -83,16 +83,16 @@ fn a_principal_that_is_added_again_has_no_session_and_no_will_of_its_predecessor
         assert_eq!(sessions.wills().get(ONE).is_some(), sessions.get(ONE).is_some());
         sessions.get(ONE).is_some()
     };
-    assert!(keeps_session(FeatureLevel::BUDGETS, &[remove]));
+    assert!(keeps_session(FeatureLevel(7), &[remove]));
     for scripts in [&[remove, add][..], &[&at_once]] {
-        assert!(!keeps_session(FeatureLevel::BUDGETS, scripts), "{scripts:?}");
-        assert!(keeps_session(FeatureLevel::CORRECTIONS, scripts), "{scripts:?}");
+        assert!(!keeps_session(FeatureLevel(7), scripts), "{scripts:?}");
+        assert!(keeps_session(FeatureLevel(6), scripts), "{scripts:?}");
     }
 }
 
 #[test]
 fn old_revisions_become_part_of_the_base() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let last = limits::REVISIONS_MAX as u64 + 5;
     for version in 0..last {
         let script = format!("isolate path \"p/{version}\"");

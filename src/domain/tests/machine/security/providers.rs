@@ -39,7 +39,7 @@ fn send(fixture: &mut Fixture, script: &str, replaces: bool) -> Outcome {
 }
 
 fn with_rules(script: &str) -> Fixture {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     assert_eq!(apply(&mut fixture, script), Outcome::Done);
     fixture
 }

@@ -19,7 +19,7 @@ use crate::machine::fixture::{Fixture, ONE, path, plain, string, update, with};
 const FULL: Outcome = Outcome::Rejected(Rejection::QuotaExceeded);
 
 fn limited(quota: &str) -> Fixture {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let rights = "[SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]";
     apply(&mut fixture, &format!("set \"client\" default path permissions {rights}"));
     limit(&mut fixture, quota);

@@ -11,7 +11,7 @@ use crate::machine::sample::Sample as _;
 
 #[test]
 fn what_nodes_report_and_what_sessions_do_is_recorded() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let before = fixture.machine.configuration().audit().newest();
     assert_eq!(fixture.cluster(Command::RecordAudit(RecordAudit::sample())).0, Outcome::Done);
     let control = SessionControl::Close;

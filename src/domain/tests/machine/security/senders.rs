@@ -6,7 +6,6 @@ use quorate_domain::command::{
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::fuzzing;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::topic::specification::TopicType;
 
@@ -18,9 +17,6 @@ fn who_may_send_what() {
     let mut fixture = Fixture::new();
     let topic = fixture.add("a", plain(TopicType::String));
     for command in fuzzing::every_command() {
-        if command.feature_level() > FeatureLevel::OLDEST {
-            continue;
-        }
         let denied = Outcome::Rejected(Rejection::PermissionDenied);
         let sender = command.sender();
         let (from_cluster, _) = fixture.clone().cluster(command.clone());
@@ -34,7 +30,7 @@ fn who_may_send_what() {
 
 #[test]
 fn what_the_cluster_changes_for_a_session_needs_the_rights_that_it_has_by_then() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let change = |expected, script: &str, asked_by| {
         let (id, replaces, script) = (0, false, script.to_owned());
         let sample = ChangeSecurity::sample();

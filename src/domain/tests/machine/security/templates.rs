@@ -201,7 +201,7 @@ fn set_property(fixture: &mut Fixture, key: &str, value: &str) -> bool {
 
 #[test]
 fn a_change_of_a_bound_property_is_like_a_change_of_roles() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     apply_rules(&mut fixture, &format!("{RULES}set \"client\" permissions [MODIFY_SESSION]"));
     let acquire = |fixture: &mut Fixture, name: &str| {
         let (name, scope) = (path(name), LockScope::Session);

@@ -18,7 +18,7 @@ fn rules(expected: u64, script: &str) -> Command {
 
 #[test]
 fn an_exclusive_writer_gives_way_when_it_may_no_longer_write() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let writes = "set \"client\" permissions [MODIFY_SESSION MODIFY_SECURITY]\n\
         set \"client\" default path permissions [ACQUIRE_LOCK]\n\
         set \"WRITER\" path \"a\" permissions [UPDATE_TOPIC]";

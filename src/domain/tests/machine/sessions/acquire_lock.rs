@@ -64,9 +64,7 @@ fn it_is_passed_on_in_order_with_rising_sequences() {
 
 #[test]
 fn those_whose_clients_are_gone_are_passed_over_and_keep_their_places() {
-    for (level, expected) in
-        [(FeatureLevel::VIEWS, [ONE, THREE]), (FeatureLevel::CORRECTIONS, [THREE, ONE])]
-    {
+    for (level, expected) in [(FeatureLevel(5), [ONE, THREE]), (FeatureLevel(6), [THREE, ONE])] {
         let mut fixture = Fixture::of_level(level);
         fixture.cluster(open(THREE));
         for session in [TWO, ONE, THREE] {
@@ -82,7 +80,7 @@ fn those_whose_clients_are_gone_are_passed_over_and_keep_their_places() {
 
 #[test]
 fn a_lock_for_which_only_those_wait_who_are_gone_goes_to_the_first_of_them() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.cluster(open(THREE));
     for session in [TWO, ONE] {
         asks(&mut fixture, session, acquire("l", LockScope::Session));

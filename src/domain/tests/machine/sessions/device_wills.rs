@@ -143,7 +143,7 @@ fn the_will_of_a_failed_node_gives_way_only_to_a_newer_connection_of_its_device(
     ] {
         assert_eq!(status_after(FeatureLevel::NEWEST, steps), expected, "{steps}");
     }
-    assert_eq!(status_after(FeatureLevel::MESSAGING, "connect publish failure"), "offline");
+    assert_eq!(status_after(FeatureLevel(6), "connect publish failure"), "offline");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn devices_that_share_the_topic_of_their_wills_keep_them() {
 
 #[test]
 fn a_will_expires_counted_from_its_publication() {
-    for (level, expires) in [(FeatureLevel::NEWEST, true), (FeatureLevel::MESSAGING, false)] {
+    for (level, expires) in [(FeatureLevel::NEWEST, true), (FeatureLevel(6), false)] {
         let mut fixture = cluster(level);
         fixture.send(OLD, will("status", &[(EXPIRY, "2")]));
         fixture.send(OLD, add("status"));
@@ -222,7 +222,7 @@ fn a_topic_of_a_message_wraps_payloads_of_other_types() {
     fixture.add("chosen", plain(TopicType::Json));
     assert_eq!(fixture.send(OLD, retain("chosen", binary(b"online"), &[])).0, refused);
 
-    let mut older = cluster(FeatureLevel::MESSAGING);
+    let mut older = cluster(FeatureLevel(6));
     older.send(OLD, retain("json", json("{}"), &[]));
     assert_eq!(older.send(OLD, retain("json", binary(b"online"), &[])).0, refused);
 }
@@ -309,11 +309,11 @@ fn a_restarted_client_deletes_its_overdue_will_with_an_equal_will_or_a_write() {
     };
     let (former, newer) = (SessionId(71), SessionId(72));
     for (level, principal, value, away_ms, is_kept) in [
-        (FeatureLevel::FLEETS, "pump", b"off", 2_000, [false, false]),
-        (FeatureLevel::FLEETS, "pump", b"off", 500, [true, true]),
-        (FeatureLevel::FLEETS, "pump", b"out", 2_000, [true, false]),
-        (FeatureLevel::FLEETS, "fan", b"off", 2_000, [true, true]),
-        (FeatureLevel::BUDGETS, "pump", b"off", 2_000, [true, true]),
+        (FeatureLevel::NEWEST, "pump", b"off", 2_000, [false, false]),
+        (FeatureLevel::NEWEST, "pump", b"off", 500, [true, true]),
+        (FeatureLevel::NEWEST, "pump", b"out", 2_000, [true, false]),
+        (FeatureLevel::NEWEST, "fan", b"off", 2_000, [true, true]),
+        (FeatureLevel(7), "pump", b"off", 2_000, [true, true]),
     ] {
         let mut fixture = cluster(level);
         open(&mut fixture, former, "pump", NodeId(1));

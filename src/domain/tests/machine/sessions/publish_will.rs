@@ -81,7 +81,7 @@ fn the_table_of_ends_and_delays() {
     ];
     for (name, steps, expected) in cases {
         for (delay_s, expected) in [0, 10].into_iter().zip(expected) {
-            let mut fixture = Fixture::new();
+            let mut fixture = Fixture::of_writers();
             let topic = fixture.add("w", plain(TopicType::String));
             assert_eq!(fixture.send(ONE, will("w", "gone", delay_s * 1_000)).0, Outcome::Done);
             let start = fixture.log_time_ms;
@@ -103,7 +103,7 @@ fn the_table_of_ends_and_delays() {
 
 #[test]
 fn a_will_is_replaced_deleted_and_bounded() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     let topic = fixture.add("w", plain(TopicType::String));
     fixture.send(ONE, will("w", "first", 0));
     fixture.send(ONE, will("w", "second", 0));
@@ -122,7 +122,7 @@ fn a_will_is_replaced_deleted_and_bounded() {
 
 #[test]
 fn a_will_that_its_session_could_not_publish_is_dropped() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     fixture.add("number", plain(TopicType::Int64));
     for at in ["missing", "number"] {
         let mut fixture = fixture.clone();
@@ -135,7 +135,7 @@ fn a_will_that_its_session_could_not_publish_is_dropped() {
 
 #[test]
 fn a_will_does_not_outlive_the_right_to_update() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     fixture.add("w", plain(TopicType::String));
     fixture.send(ONE, will("w", "gone", 0));
     let remove_roles = fixture.machine.session(ONE).unwrap().roles().iter().cloned().collect();
@@ -151,7 +151,7 @@ fn an_owner_has_a_will_for_its_topic_and_not_for_the_next_one() {
     let own = with(TopicType::String, &[("OWNER", "$Principal is \"principal 1\"")]);
     for lost in [detach(), close(CloseReason::Expired)] {
         for (next, expected) in [(&own, Some("gone")), (&plain(TopicType::String), None)] {
-            let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
+            let mut fixture = Fixture::of_level(FeatureLevel(7));
             fixture.add("w", own.clone());
             fixture.send(ONE, will("w", "gone", 0));
             let remove = RemoveTopics { selector: ">w".to_owned(), from: None };
@@ -167,7 +167,7 @@ fn an_owner_has_a_will_for_its_topic_and_not_for_the_next_one() {
 /// The leader proposes it a moment after the end, and others may have replaced the topic by then.
 #[test]
 fn a_will_of_an_ended_session_does_not_reach_the_next_topic_at_its_path() {
-    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
+    let mut fixture = Fixture::of_level(FeatureLevel(7));
     let admin = SessionId(9);
     let roles = vec!["ADMINISTRATOR".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(admin) }));
@@ -194,7 +194,7 @@ fn a_will_of_an_ended_session_does_not_reach_the_next_topic_at_its_path() {
 fn a_message_of_an_ended_session_outlasts_a_topic_without_an_owner() {
     let own = with(TopicType::String, &[("OWNER", "$Principal is \"principal 1\"")]);
     for (specification, published) in [(plain(TopicType::String), 1), (own, 0)] {
-        let (mut fixture, admin) = (Fixture::newest(), SessionId(9));
+        let (mut fixture, admin) = (Fixture::new(), SessionId(9));
         let roles = vec!["ADMINISTRATOR".to_owned()];
         fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(admin) }));
         fixture.add("w", specification);

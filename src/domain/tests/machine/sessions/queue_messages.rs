@@ -53,7 +53,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn the_items_of_the_queue_keep_their_bytes() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     add(&mut fixture, vec![message(1, "a")]);
     let snapshot: String = fixture.machine.to_records().map(|record| hex(&record)).collect();
     let golden = include_str!("../../../../../tests/fixtures/snapshots/v9-queue-items.hex").trim();
@@ -62,7 +62,7 @@ fn the_items_of_the_queue_keep_their_bytes() {
 
 #[test]
 fn a_late_copy_of_a_command_brings_no_removed_message_back() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let first = vec![message(1, "a"), message(2, "b")];
     assert_eq!(add(&mut fixture, first.clone()), Outcome::Done);
     let removal = QueueMessages { removed: vec![at(1)], ..QueueMessages::default() };
@@ -79,7 +79,7 @@ fn a_late_copy_of_a_command_brings_no_removed_message_back() {
 
 #[test]
 fn the_queue_counts_as_state_and_takes_a_quarter_of_its_limit_at_most() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let node = fixture.machine.configuration().members().iter().next().unwrap().0;
     let voter = SetMemberRole { node, role: Some(MemberRole::Voter), asked_by: None };
     assert_eq!(fixture.cluster(Command::SetMemberRole(voter)).0, Outcome::Done);
@@ -92,7 +92,7 @@ fn the_queue_counts_as_state_and_takes_a_quarter_of_its_limit_at_most() {
 
 #[test]
 fn pages_have_every_message_of_their_ranges_in_order() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let name = |ordinal: u32| match ordinal % 1_000 {
         1 => "few/z",
         2 => "few/a",
@@ -129,9 +129,9 @@ fn progress_needs_the_newest_level_and_outlasts_a_snapshot() {
     let (golden, bytes) =
         (include_str!("../../../../../tests/fixtures/commands/v2.txt"), hex(&record().encode()));
     assert!(golden.lines().any(|line| line == bytes), "{bytes}");
-    let refused = Fixture::of_level(FeatureLevel::MESSAGING).send(ONE, record()).0;
+    let refused = Fixture::of_level(FeatureLevel(6)).send(ONE, record()).0;
     assert_eq!(refused, Outcome::Rejected(Rejection::Undecodable));
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     assert_eq!(fixture.send(ONE, record()).0, Outcome::Done);
     let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
     assert_eq!(restored.sessions().messaging(ONE).unwrap().receipts(), &receipts);
@@ -157,11 +157,8 @@ fn record_receipts(fixture: &mut Fixture, receipts: Receipts) -> Outcome {
 
 #[test]
 fn copies_need_the_newest_level_and_outlast_a_snapshot() {
-    assert_eq!(
-        record_receipts(&mut Fixture::of_level(FeatureLevel::MESSAGING), with_copy(5)),
-        UNDECODABLE
-    );
-    let mut fixture = Fixture::newest();
+    assert_eq!(record_receipts(&mut Fixture::of_level(FeatureLevel(6)), with_copy(5)), UNDECODABLE);
+    let mut fixture = Fixture::new();
     assert_eq!(record_receipts(&mut fixture, with_copy(5)), Outcome::Done);
     let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
     assert_eq!(restored.sessions().messaging(ONE).unwrap().receipts(), &with_copy(5));
@@ -169,7 +166,7 @@ fn copies_need_the_newest_level_and_outlast_a_snapshot() {
 
 #[test]
 fn copies_count_as_memory_of_their_session_and_have_a_limit() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let [small, large] = [1, 10_001].map(|bytes| {
         assert_eq!(record_receipts(&mut fixture, with_copy(bytes)), Outcome::Done);
         fixture.machine.sessions().usage().bytes

@@ -25,7 +25,7 @@ fn nearest(fixture: &Fixture, kind: HandlerKind, at: &str) -> Vec<(String, Vec<S
 
 #[test]
 fn the_nearest_path_comes_first_and_kinds_are_apart() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     for (session, at) in [(ONE, "a"), (TWO, "a/b"), (ONE, "a/b"), (ONE, "a/bc"), (TWO, "c")] {
         let outcome = fixture.send(session, register(HandlerKind::Requests, at)).0;
         assert_eq!(outcome, Outcome::Done);
@@ -42,7 +42,7 @@ fn the_nearest_path_comes_first_and_kinds_are_apart() {
 
 #[test]
 fn a_handler_lasts_as_long_as_its_session() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.send(ONE, register(HandlerKind::Requests, "a"));
     fixture.send(TWO, register(HandlerKind::Requests, "a"));
     fixture.cluster(Command::DetachSession(DetachSession { session: ONE, epoch: 1 }));
@@ -62,7 +62,7 @@ fn a_handler_lasts_as_long_as_its_session() {
 
 #[test]
 fn a_list_continues_after_any_handler() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     for (session, kind, at) in [
         (ONE, HandlerKind::Requests, "a"),
         (TWO, HandlerKind::Requests, "a"),
@@ -82,7 +82,7 @@ fn a_list_continues_after_any_handler() {
 
 #[test]
 fn handlers_are_bounded() {
-    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
+    let mut fixture = Fixture::of_level(FeatureLevel(7));
     let kind = HandlerKind::Requests;
     for number in 0..limits::HANDLERS_MAX {
         assert_eq!(fixture.send(ONE, register(kind, &number.to_string())).0, Outcome::Done);

@@ -39,10 +39,10 @@ fn a_session_has_as_many_subscriptions_as_its_commands_allow() {
         let selector = if n < 550 { format!(">home/{n}") } else { format!("?site/.*/{n}//") };
         subscribe(&n.to_string(), &selector, false, limits)
     };
-    let mut earlier = Fixture::of_level(FeatureLevel::MESSAGING);
+    let mut earlier = Fixture::of_level(FeatureLevel(6));
     assert!(matches!(earlier.send(ONE, numbered(0)).0, Outcome::Rejected(_)));
 
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.send_all(ONE, (0..550).map(numbered));
     fixture.send_all(ONE, (550..1_100).map(numbered));
     assert_eq!(fixture.send(ONE, numbered(1_100)).0, TOO_MANY);
@@ -62,7 +62,7 @@ fn a_session_has_as_many_subscriptions_as_its_commands_allow() {
 #[test]
 fn shared_subscriptions_have_a_lower_limit_where_they_can_select_the_same_value() {
     let limits = SubscriptionLimits { of_session: 100, shared: 7, overlapping: 2 };
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     for (name, selector, is_accepted) in [
         ("1", ">a/b", true),
         ("2", ">a/b", true),
@@ -87,7 +87,7 @@ fn shared_subscriptions_have_a_lower_limit_where_they_can_select_the_same_value(
 #[test]
 fn the_cluster_has_four_times_the_shared_subscriptions_of_a_principal() {
     let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 1 };
-    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
+    let mut fixture = Fixture::of_level(FeatureLevel(7));
     let outcomes = [11, 12, 13, 14, 15].map(|id| {
         let open = OpenSession { principal: format!("p{id}"), ..opening(SessionId(id)) };
         fixture.cluster(Command::OpenSession(open));
@@ -99,7 +99,7 @@ fn the_cluster_has_four_times_the_shared_subscriptions_of_a_principal() {
 #[test]
 fn a_group_counts_once_for_every_forty_members() {
     let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 2 };
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let join = |fixture: &mut Fixture, id: u64| {
         let worker = OpenSession { principal: "worker".to_owned(), ..opening(SessionId(id)) };
         fixture.cluster(Command::OpenSession(worker));
@@ -116,7 +116,7 @@ fn a_group_counts_once_for_every_forty_members() {
 #[test]
 fn a_group_counts_once_for_every_sixteen_members_towards_the_limit_of_the_cluster() {
     let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 1 };
-    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
+    let mut fixture = Fixture::of_level(FeatureLevel(7));
     for number in 0..=64 {
         let (id, principal) = (SessionId(100 + number), format!("p{}", number % 2));
         fixture.cluster(Command::OpenSession(OpenSession { principal, ..opening(id) }));

@@ -39,7 +39,7 @@ fn another_specification_is_a_mismatch() {
 
 #[test]
 fn identifiers_are_never_used_again() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_writers();
     let first = fixture.add("a", plain(TopicType::Json));
     fixture
         .send(ONE, Command::RemoveTopics(RemoveTopics { selector: ">a".to_owned(), from: None }));

@@ -37,7 +37,7 @@ fn events(fixture: &Fixture, topic: TopicId) -> Vec<(u64, u64, String, Option<St
 
 #[test]
 fn every_update_is_an_event() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let topic = series(&mut fixture, &[]);
     let now = fixture.log_time_ms + 5_000_000;
     let (outcome, effects) = fixture.send(ONE, update(topic, "x"));
@@ -77,7 +77,7 @@ fn every_update_is_an_event() {
 #[test]
 fn a_wrong_year_does_not_bind_later_events() {
     const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
-    for (level, is_bound) in [(FeatureLevel::VIEWS, true), (FeatureLevel::CORRECTIONS, false)] {
+    for (level, is_bound) in [(FeatureLevel(5), true), (FeatureLevel(6), false)] {
         let mut fixture = Fixture::of_level(level);
         let topic = series(&mut fixture, &[("TIME_SERIES_RETAINED_RANGE", "limit 9 last 10s")]);
         let now = fixture.log_time_ms + 5_000_000;
@@ -100,7 +100,7 @@ fn a_wrong_year_does_not_bind_later_events() {
 
 #[test]
 fn the_newest_events_are_kept() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let topic = series(&mut fixture, &[("TIME_SERIES_RETAINED_RANGE", "limit 3 last 10s")]);
     let sequences = |fixture: &Fixture| -> Vec<u64> {
         events(fixture, topic).iter().map(|event| event.0).collect()
@@ -124,7 +124,7 @@ fn the_newest_events_are_kept() {
 
 #[test]
 fn a_series_is_bounded_in_bytes_and_keeps_the_newest_event() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let topic = series(&mut fixture, &[("TIME_SERIES_RETAINED_RANGE", "limit 100")]);
     let large = "x".repeat(VALUE_BYTES_MAX);
     fixture.send_all(ONE, (0..70).map(|_| update(topic, &large)));
@@ -136,7 +136,7 @@ fn a_series_is_bounded_in_bytes_and_keeps_the_newest_event() {
 
 #[test]
 fn headers_of_the_publisher_are_sent_too_and_do_not_name_another_author() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let topic = series(&mut fixture, &[]);
     let send = |fixture: &mut Fixture, transient, pairs: &[(&str, &str)]| {
         let headers = Headers::new(pairs.iter().copied()).unwrap();
@@ -175,13 +175,13 @@ fn all_members_must_know_time_series() {
         fixture.send(ONE, Command::AddTopic(AddTopic { path: path("s"), specification })).0
     };
     let refused = Outcome::Rejected(Rejection::Undecodable);
-    assert_eq!(add(&mut Fixture::of_level(FeatureLevel::SECURITY)), refused);
-    assert!(matches!(add(&mut Fixture::newest()), Outcome::Topic { created: true, .. }));
+    assert_eq!(add(&mut Fixture::of_level(FeatureLevel(4))), refused);
+    assert!(matches!(add(&mut Fixture::new()), Outcome::Topic { created: true, .. }));
 }
 
 #[test]
 fn refusals() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let at = |text, value| {
         Command::AppendEvent(AppendEvent { path: path(text), value, timestamp_ms: Some(7) })
     };

@@ -19,7 +19,7 @@ use crate::machine::fixture::{Fixture, ONE, opening, path};
 const ADMIN: SessionId = SessionId(7);
 
 fn fixture() -> Fixture {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let roles = vec!["ADMINISTRATOR".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(ADMIN) }));
     fixture

@@ -79,7 +79,7 @@ fn change_rules(fixture: &mut Fixture, script: &str) {
 }
 
 fn permitted() -> Fixture {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let script = "set \"client\" permissions [MODIFY_TOPIC_VIEWS CONTROL_SERVER]\n\
         set \"client\" default path permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]";
     change_rules(&mut fixture, script);
@@ -179,7 +179,7 @@ fn steps_are_limited_and_their_paths_differ() {
 
 #[test]
 fn an_older_cluster_refuses_it() {
-    let mut fixture = Fixture::of_level(FeatureLevel::MESSAGING);
+    let mut fixture = Fixture::of_level(FeatureLevel(6));
     assert_eq!(send(&mut fixture, [put("a", "1")]), Outcome::Rejected(Rejection::Undecodable));
 }
 
@@ -216,7 +216,7 @@ fn the_state_limit_counts_the_net_effect() {
 
 #[test]
 fn a_limit_of_removal_policies_undoes_the_earlier_steps() {
-    let (mut fixture, policy) = (Fixture::newest(), [("REMOVAL", "when this session closes")]);
+    let (mut fixture, policy) = (Fixture::new(), [("REMOVAL", "when this session closes")]);
     let add = AddTopic { path: path("crowded"), specification: with(TopicType::String, &policy) };
     for session in (10..).take(REMOVAL_SESSIONS_MAX).map(SessionId) {
         fixture.send_all(SessionId::CLUSTER, [fixture::open(session)]);
@@ -240,7 +240,7 @@ fn the_steps_share_the_work_of_one_command() {
     });
     assert_eq!(send(&mut fixture, steps), failed(2, Rejection::TooExpensive));
 
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let policy = [("REMOVAL", "when no session has 'Desk matches \"a+\"' for 1m")];
     let steps = |count| (0..count).map(|at| put_with(&format!("t/{at}"), "1", &policy));
     assert_eq!(send(&mut fixture, steps(256)), Outcome::Rejected(Rejection::TooExpensive));
@@ -249,7 +249,7 @@ fn the_steps_share_the_work_of_one_command() {
 
 #[test]
 fn each_value_is_dealt_to_shared_subscriptions_with_bounded_work() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let mut options = Subscribe::sample().wanted.unwrap().1;
     options.is_shared = true;
     for member in 10..210 {
@@ -278,7 +278,7 @@ fn each_value_is_dealt_to_shared_subscriptions_with_bounded_work() {
 
 #[test]
 fn permissions_that_depend_on_topics_are_checked_again_when_it_is_applied() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.add("a", plain(TopicType::String));
     change_rules(&mut fixture, "set \"client\" default path permissions [UPDATE_TOPIC]");
     let denied = Outcome::Rejected(Rejection::StaleRoles);

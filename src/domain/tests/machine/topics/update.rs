@@ -193,7 +193,7 @@ fn what_ends_a_stream() {
         }),
     ];
     for (what, end) in ends {
-        let mut fixture = Fixture::new();
+        let mut fixture = Fixture::of_writers();
         let (topic, stream) = open_stream(&mut fixture, ONE);
         fixture.send(ONE, through(topic, stream, string("mine")));
         end(&mut fixture, topic);

@@ -3,6 +3,7 @@
 use quorate_domain::command::{AnyUpdate, Command, SetByPath, Update, UpdateWith};
 use quorate_domain::effect::Effect;
 use quorate_domain::machine::{Machine, invariants};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::specification::TopicType;
@@ -12,7 +13,7 @@ use crate::machine::fixture::{Fixture, ONE, path, plain, string, update};
 
 #[test]
 fn a_transient_value_is_published_and_not_kept() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let topic = fixture.add("a", plain(TopicType::String));
     fixture.send(ONE, update(topic, "kept"));
     let before = fixture.machine.topic(topic).unwrap().clone();
@@ -34,7 +35,7 @@ fn a_transient_value_is_published_and_not_kept() {
 
 #[test]
 fn headers_are_kept_with_the_value_and_replaced_with_it() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let topic = fixture.add("a", plain(TopicType::String));
     let set = |text: &str, headers: &[(&str, &str)]| {
         let update = AnyUpdate::ByPath(SetByPath { path: path("a"), value: string(text) });
@@ -66,7 +67,7 @@ fn headers_are_kept_with_the_value_and_replaced_with_it() {
 
 #[test]
 fn an_older_member_would_not_read_it_so_nobody_does() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::of_level(FeatureLevel::OLDEST);
     let topic = fixture.add("a", plain(TopicType::String));
     let update = AnyUpdate::ById(Update { topic, stream: None, value: string("x") });
     let options = UpdateOptions { always: true, ..UpdateOptions::default() };
@@ -77,7 +78,7 @@ fn an_older_member_would_not_read_it_so_nobody_does() {
 
 #[test]
 fn an_equal_value_is_published_on_request() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let topic = fixture.add("a", plain(TopicType::String));
     fixture.send(ONE, update(topic, "x"));
     let by_id = AnyUpdate::ById(Update { topic, stream: None, value: string("x") });

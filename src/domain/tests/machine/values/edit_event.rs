@@ -16,7 +16,7 @@ fn edit(original: u64, value: &str) -> Command {
 }
 
 fn fixture() -> Fixture {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let roles = vec!["TOPIC_CONTROL".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(EDITOR) }));
     fixture.add("s", with(TopicType::String, &[("TIME_SERIES", "true")]));

@@ -23,7 +23,7 @@ fn message(transient: bool, number: Option<u16>) -> Command {
 
 #[test]
 fn a_principal_adds_topics_up_to_its_limit_and_removes_only_those_of_messages() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.add("kept", plain(TopicType::String));
     let (add, remove) = (TopicAction::Add { topics_max: 1 }, TopicAction::Remove);
     let (done, full) = (&Outcome::Done, &Outcome::Rejected(Rejection::TooMany));
@@ -48,7 +48,7 @@ fn a_principal_adds_topics_up_to_its_limit_and_removes_only_those_of_messages() 
 
 #[test]
 fn a_transient_message_needs_no_topic_and_leaves_none() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     let (_, effects) = fixture.send(ONE, message(true, None));
     assert!(matches!(
         effects[..],
@@ -59,7 +59,7 @@ fn a_transient_message_needs_no_topic_and_leaves_none() {
 
 #[test]
 fn a_will_is_published_only_while_its_session_has_it() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     fixture.send(ONE, Command::SetWill(Sample::sample()));
     let Command::PublishMessage(message) = message(true, None) else { panic!() };
     let will = Command::PublishMessage(PublishMessage { is_will: true, ..message });
@@ -71,7 +71,7 @@ fn a_will_is_published_only_while_its_session_has_it() {
 
 #[test]
 fn a_number_is_published_once_until_it_is_released() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::new();
     // A refused message does not use its number.
     let refused = fixture.send(ONE, message(false, Some(1))).0;
     assert_eq!(refused, Outcome::Rejected(Rejection::NoSuchTopic));

@@ -5,11 +5,12 @@ use quorate_domain::command::{Command, ManageQueue, OpenSession, TakeJobs, Trans
 use quorate_domain::constraint::Constraint;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::{Machine, invariants};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::work_queue::{Counts, JobOrder, JobResult, QueueAction};
 
-use super::{ADMIN, TEXTS_NONE, message, with_queue};
+use super::{ADMIN, TEXTS_NONE, message, with_queue, with_queue_in};
 use crate::machine::fixture::{Fixture, ONE, TWO, opening, path, plain, string};
 
 fn manage(fixture: &mut Fixture, action: QueueAction) -> Outcome {
@@ -138,7 +139,8 @@ fn a_transaction_finishes_its_job_with_all_effects_or_not_at_all() {
 
 #[test]
 fn jobs_of_every_state_keep_their_bytes_in_a_snapshot() {
-    let mut fixture = with_queue(|it| it.order = JobOrder::Ordered);
+    let mut fixture =
+        with_queue_in(Fixture::of_level(FeatureLevel(8)), |it| it.order = JobOrder::Ordered);
     fixture.publish_jobs(&[("a", "dead"), ("b", "backoff"), ("c", "leased"), ("c", "waiting")]);
     fixture.send(TWO, message("jobs/d", "delayed", &[("quorate-delay", "1h")]));
     let receipts = fixture.take(ONE).receipts;

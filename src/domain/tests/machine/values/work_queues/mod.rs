@@ -20,7 +20,10 @@ const TEXTS_NONE: [&str; 0] = [];
 
 /// A cluster with the queue `q`, which selects `jobs` and admits the fixture's sessions as workers.
 fn with_queue(change: impl FnOnce(&mut QueueOptions)) -> Fixture {
-    let mut fixture = Fixture::newest();
+    with_queue_in(Fixture::new(), change)
+}
+
+fn with_queue_in(mut fixture: Fixture, change: impl FnOnce(&mut QueueOptions)) -> Fixture {
     let roles = vec!["ADMINISTRATOR".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(ADMIN) }));
     let mut options = QueueOptions::new("?jobs//");

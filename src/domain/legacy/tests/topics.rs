@@ -1,0 +1,49 @@
+//! Scenarios of updates, time series and removal policies.
+
+use super::refusal;
+use crate::apply::fixture::{Fixture, ONE, TWO, path, plain, set, string, with};
+use crate::command::{AppendEvent, Command, RequestKey, Select};
+use crate::outcome::Rejection;
+use crate::topic::specification::TopicType;
+
+pub(super) fn targeted_policies_have_authors(fixture: &mut Fixture) -> bool {
+    has_author(fixture, "when time after 1 remove '?a//'")
+}
+
+pub(super) fn all_policies_have_authors(fixture: &mut Fixture) -> bool {
+    has_author(fixture, "when time after 1")
+}
+
+/// Returns the number of topics that are due for removal, while their only subscriber may not read them.
+pub(super) fn policies_count_only_readers(fixture: &mut Fixture) -> usize {
+    fixture.add("a", with(TopicType::String, &[("REMOVAL", "when subscriptions < 1 for 0s")]));
+    let select = Select { scope: String::new(), selector: ">a".to_owned(), select: true };
+    fixture.must(TWO, Command::Select(select));
+    fixture.machine.removal_pass(None, 2_000, 6_000_000).due.len()
+}
+
+/// Appends an event of the present after one that is a year ahead.
+pub(super) fn series_ignore_far_future(fixture: &mut Fixture) -> Option<Rejection> {
+    const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
+    fixture.add("a", with(TopicType::String, &[("TIME_SERIES", "true")]));
+    let now_ms = fixture.machine.wall_time_ms();
+    let append = |at_ms| {
+        let timestamp_ms = Some(at_ms);
+        Command::AppendEvent(AppendEvent { path: path("a"), value: string("x"), timestamp_ms })
+    };
+    fixture.must(ONE, append(now_ms + YEAR_MS));
+    fixture.attempt(ONE, append(now_ms))
+}
+
+/// Sends an update with an idempotency key.
+pub(super) fn accepts_request_keys(fixture: &mut Fixture) -> Option<Rejection> {
+    fixture.add("a", plain(TopicType::String));
+    let key = RequestKey { owner: 1, name: 2, request: 3 };
+    let command = key.wrap(&set("a", string("x")).encode());
+    refusal(fixture.propose(fixture.origin(ONE), command).0.outcome)
+}
+
+fn has_author(fixture: &mut Fixture, policy: &str) -> bool {
+    let topic = fixture.add("a", with(TopicType::String, &[("REMOVAL", policy)]));
+    fixture.machine.topics().removals().get(topic).unwrap().author.is_some()
+}
