@@ -81,7 +81,8 @@ fn broken(files: &BTreeMap<String, String>) -> Vec<String> {
 fn links_and_named_pages_exist() {
     let root = root();
     let mut files = BTreeMap::from(
-        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|page| (page.to_owned(), String::new())),
+        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"]
+            .map(|page| (page.to_owned(), String::new())),
     );
     for folder in ["src", "clients", "storage", "tests", "benches", "examples", "docs", ".ci"] {
         read_tree(root, &root.join(folder), &mut files);
