@@ -18,6 +18,11 @@ use super::harness::{BINARY, Cluster, Owned, free_base_port, wait};
 /// How long a command may take to print what the page shows: a cluster may have to be formed first.
 const OUTPUT_PATIENCE: Duration = Duration::from_secs(60);
 
+const VERIFICATION: &str = "docs/operate/verify-backup.md";
+const TROUBLESHOOTING: &str = "docs/operate/troubleshooting.md";
+/// From this heading on, the examples of [`TROUBLESHOOTING`] use the deployed cluster.
+const LOST_PASSWORD: &str = "Reset a lost admin password";
+
 /// A reader who follows a page.
 struct Reader {
     dir: TempDir,
@@ -60,6 +65,8 @@ impl Reader {
                     }
                 }
                 "rust,no_run" | "yaml" => {}
+                // `tests/web/example/chat/nginx.mjs` runs it.
+                "nginx" => {}
                 other => panic!("no test runs a block of {other:?}"),
             }
             assert!(parts.next().is_some_and(|text| text.starts_with('\n')), "a block is open");
@@ -143,6 +150,13 @@ fn pages(paths: &[&str]) -> String {
     paths.iter().copied().map(page).collect()
 }
 
+/// The text before and after a heading of a page whose examples need two different clusters.
+fn halves(path: &str, heading: &str) -> (String, String) {
+    let page = page(path);
+    let (before, after) = page.split_once(&format!("## {heading}\n")).expect("the heading exists");
+    (before.to_owned(), after.to_owned())
+}
+
 /// The commands of a console block.
 fn steps(block: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
@@ -186,22 +200,22 @@ fn a_cluster_of_three_is_deployed_and_operated_as_the_pages_say() {
     let run = std::process::id() % 60_000;
     let network = format!("127.{}.{}.1", 1 + run / 250, 1 + run % 250);
     let mut reader = Reader::new();
-    for path in [
-        "docs/operate/cluster.md",
-        "docs/operate/web-port.md",
-        "docs/secure/certificates.md",
-        "docs/operate/restart.md",
-        "docs/operate/members.md",
-        "docs/operate/snapshots.md",
-        "docs/operate/backup.md",
-        "docs/operate/backup-encryption.md",
-        "docs/operate/continuous-backup.md",
-        "docs/operate/restore-topics.md",
-        "docs/operate/restore.md",
-        "docs/operate/verify-backup.md",
-        "docs/operate/lost-password.md",
+    let whole = |path| (path, page(path));
+    for (path, page) in [
+        whole("docs/operate/cluster.md"),
+        whole("docs/operate/web-port.md"),
+        whole("docs/secure/certificates.md"),
+        whole("docs/operate/restart.md"),
+        whole("docs/operate/members.md"),
+        whole("docs/operate/data-directory.md"),
+        whole("docs/operate/backup.md"),
+        whole("docs/operate/restore-topics.md"),
+        whole("docs/operate/restore.md"),
+        // `tests/backup/drill.py` runs the drill.
+        (VERIFICATION, halves(VERIFICATION, "Restore drill").0),
+        (TROUBLESHOOTING, halves(TROUBLESHOOTING, LOST_PASSWORD).1),
     ] {
-        let page = page(path).replace("10.0.0.1", &network);
+        let page = page.replace("10.0.0.1", &network);
         // On loopback the port for health needs no firewall.
         let lines = page.split_inclusive('\n');
         let page: String = lines.filter(|line| !line.starts_with("warning: http.listen")).collect();
@@ -312,7 +326,8 @@ fn the_examples_of_views_print_what_the_page_shows() {
 
 #[test]
 fn the_examples_of_monitoring_print_what_the_page_shows() {
-    let pages = pages(&["docs/operate/support-bundle.md", "docs/operate/collectors.md"]);
+    let (bundle, _) = halves(TROUBLESHOOTING, LOST_PASSWORD);
+    let pages = bundle + &page("docs/operate/observability.md");
     assert!(follow_beside_a_cluster(&pages) >= 5);
 }
 
