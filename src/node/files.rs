@@ -73,14 +73,12 @@ fn uncovered(settings: &NodeSettings, files: &TlsFiles, identity: &Identity) -> 
     )]
 }
 
-/// The administrator's first password, if the settings name one and it is still needed: once the
-/// cluster is formed the file may be removed.
+/// The administrator's first password, if the settings name one. Once the cluster is formed the file may be removed. It is still
+/// read then, because a crash may have come between the creation of the log and the command that sets the password.
 pub(super) fn admin_password(settings: &NodeSettings) -> Result<Option<String>, NodeError> {
     let Some(path) = &settings.security.admin_password_file else { return Ok(None) };
-    if is_founded(&settings.dir) {
-        return Ok(None);
-    }
-    Ok(Some(read_password("security.admin_password_file", path)?))
+    let password = read_password("security.admin_password_file", path);
+    Ok(if is_founded(&settings.dir) { password.ok() } else { Some(password?) })
 }
 
 /// A log exists only once the cluster is formed.
@@ -111,6 +109,9 @@ mod tests {
         std::fs::create_dir_all(at("data/log")).unwrap();
         std::fs::write(at("data/log/1.seg"), "").unwrap();
         check(&settings).unwrap();
+        // A log does not prove that the password was set.
+        std::fs::write(at("pw"), "first").unwrap();
+        assert_eq!(admin_password(&settings).unwrap().as_deref(), Some("first"));
         // The certificate of another node, the key of another certificate, no certificate at all.
         let key = std::fs::read(at("node.key")).unwrap();
         renew(dir.path(), &ca, "n2");
