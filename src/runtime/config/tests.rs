@@ -91,7 +91,7 @@ dead_member_timeout = "1h"
 multicast = "eu"
 role = "replica"
 upstream = "hub"
-feature_level = 1
+feature_level = 8
 [replication]
 topics = { enabled = true, exclude = ["b", "a", "a/c"] }
 sessions = false
@@ -125,7 +125,7 @@ state_bytes = "1GiB"
 reader_bytes = "200MiB"
 [telemetry]
 log_format = "json"
-log_filter = "info,quorate::peer=debug"
+log_filter = "info,quorate_replication::peer=debug"
 otlp = "http://127.0.0.1:4318/v1/traces"
 trace_one_in = 100
 "#;

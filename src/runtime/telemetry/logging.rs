@@ -47,6 +47,12 @@ pub enum LoggingError {
         /// The word.
         word: String,
     },
+    /// A directive would silently match nothing.
+    #[error(
+        "{key} = {filter:?}: no log target begins with quorate::; write the target as the log lines show it, such as \
+         quorate_replication::peer"
+    )]
+    Target { key: &'static str, filter: String },
     /// This process has started logging already.
     #[error("logging has been started before")]
     Started,
@@ -86,6 +92,9 @@ fn parse(key: &'static str, filter: &str) -> Result<EnvFilter, LoggingError> {
     if let Some(word) = wrong {
         let (filter, word) = (filter.to_owned(), word.to_owned());
         return Err(LoggingError::Level { key, filter, word });
+    }
+    if filter.split(',').any(|directive| directive.trim().starts_with("quorate::")) {
+        return Err(LoggingError::Target { key, filter: filter.to_owned() });
     }
     EnvFilter::try_new(format!("{QUIET},{filter}")).map_err(|source| LoggingError::Filter {
         key,
@@ -225,6 +234,12 @@ mod tests {
         ] {
             assert_eq!(logged(filter), expected, "{filter}");
         }
+    }
+
+    #[test]
+    fn a_target_without_its_crate_is_refused() {
+        let refusal = check_filter("info, quorate::peer=debug").unwrap_err().to_string();
+        assert!(refusal.ends_with("such as quorate_replication::peer"), "{refusal}");
     }
 
     #[test]

@@ -23,7 +23,7 @@ fn bundle(cluster: &Cluster, exit_code: i32) -> BTreeMap<String, String> {
 fn a_bundle_has_every_node_and_no_secret_and_needs_no_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(dir.path(), &["--no-restart"]);
-    let debug = "log_filter = 'info,quorate::gateway=debug'";
+    let debug = "log_filter = 'info,quorate_gateway=debug'";
     set_telemetry(&mut cluster, [debug, &format!("{debug}\nlog_format = 'json'"), ""]);
     printed(&cluster, "topics set private/a private --add string");
     printed(&cluster, "collectors put all --topics ?.*// --by path:1");

@@ -131,7 +131,7 @@ fn set_telemetry(cluster: &mut Cluster, sections: [&str; 3]) {
 }
 
 #[test]
-fn a_log_filter_selects_modules_by_their_paths_below_quorate() {
+fn a_log_filter_selects_modules_by_their_paths() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(dir.path(), &["--no-restart"]);
     let log = cluster.dir.join("n1/node.log");
@@ -139,7 +139,7 @@ fn a_log_filter_selects_modules_by_their_paths_below_quorate() {
     let unfiltered_bytes = fs::read(&log).unwrap().len();
     let file = cluster.dir.join("n1/node.toml");
     let mut settings: toml::Table = fs::read_to_string(&file).unwrap().parse().unwrap();
-    let section = "log_filter = 'quorate::peer=debug'\nlog_format = 'json'";
+    let section = "log_filter = 'quorate_replication::peer=debug'\nlog_format = 'json'";
     settings.insert("telemetry".to_owned(), section.parse::<toml::Table>().unwrap().into());
     fs::write(file, settings.to_string()).unwrap();
     cluster.run_node("n1");
