@@ -1,7 +1,9 @@
 //! The binary's memory allocator on Linux. The library leaves the choice of an allocator to the application.
 //!
 //! glibc's allocator keeps the peak of each of its arenas, so a node would never return the memory of removed topics.
-//! `docs/internals/costs.md` gives the reasons.
+//! mimalloc with its default settings keeps most of that memory too. jemalloc returns slightly more than mimalloc as it is
+//! configured here, but its build needs `make`. `malloc_trim` cannot be called without `unsafe`. mimalloc needs about 60 MiB
+//! more address space than glibc, which matters only under `ulimit -d` and `ulimit -v`.
 
 use std::env;
 use std::os::unix::process::CommandExt as _;

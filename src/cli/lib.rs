@@ -10,7 +10,6 @@ pub mod bench;
 pub mod certificate;
 pub mod cluster;
 pub mod compression;
-mod encoding;
 pub mod failure;
 mod feed;
 pub mod moment;

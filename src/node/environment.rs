@@ -53,8 +53,6 @@ pub struct SimulatedNode {
     pub bootstrap: BootstrapSettings,
     /// Maximum of entries in one request to a follower.
     pub request_entries: u64,
-    /// The versions of the peer protocol that the node offers.
-    pub peer_versions: (u16, u16),
     /// A planted fault: see [`Timing`](quorate_replication::Timing).
     pub are_deadlines_short: bool,
     /// Receives the node's replication as soon as that runs: a node may lead before its start has ended.

@@ -140,10 +140,7 @@ error_codes! {
     #[remedy = "See [session filters](docs/guides/sessions.md#filters)."]
     InvalidFilter = 214, "the session filter is invalid";
     /// A session of another principal has this client identifier.
-    #[remedy = "**When connecting:** different principals can use the same identifier only if the cluster's [feature \
-        level](docs/operate/upgrade.md#feature-levels) is 7 or higher. Choose another identifier, or raise the level. \
-        **When reauthenticating as another principal:** a session with a client identifier cannot change its \
-        principal, so open a new session instead."]
+    #[remedy = "A session with a client identifier cannot change its principal, so open a new session instead."]
     ClientIdTaken = 215, "a session of another principal has this client identifier";
     /// The client identifier was taken over less than a second ago.
     #[remedy = "Retry, and check whether two clients use the same identifier."]
@@ -239,7 +236,7 @@ error_codes! {
     #[remedy = "Events in a time series must be in time order. Omit the timestamp, so that the cluster sets it."]
     EventTooEarly = 320, "the timestamp is earlier than the latest event";
     /// The command would take more work than one command may: its selector, constraint or filter is too complex.
-    #[remedy = "Use fewer regular expressions, steps or sessions in one request. At feature level 7, raise the level. \
+    #[remedy = "Use fewer regular expressions, steps or sessions in one request. \
         See [Work per command](docs/reference/limits.md#work-per-command)."]
     TooExpensive = 321, "the command is too expensive to run";
     /// No trusted issuer or authority has this name or prefix.
@@ -290,7 +287,7 @@ error_codes! {
     #[remedy = "Check the name. Create the principal only if it is not the user of an issuer, an authority or a backend."]
     NoSuchPrincipal = 406, "no such principal";
     /// No permission of that name.
-    #[remedy = "See the list of [permissions](docs/reference/permissions.md)."]
+    #[remedy = "See the list of [permissions](docs/reference/rules.md#permissions)."]
     NoSuchPermission = 407, "no such permission";
     /// A new token may be accepted.
     #[remedy = "Get a new token, and log in again."]
@@ -381,7 +378,7 @@ error_codes! {
 
     // 7xx: metrics, session trees, remote servers.
     /// The definition of a metric collector is not legal.
-    #[remedy = "See [metric collectors](docs/operate/collectors.md)."]
+    #[remedy = "See [metric collectors](docs/operate/observability.md#metric-collectors)."]
     InvalidCollector = 701, "the metric collector is invalid";
     /// The expression for names of metrics cannot be parsed.
     #[remedy = "Correct the filter expression."]

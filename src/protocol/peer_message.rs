@@ -17,10 +17,9 @@ use quorate_model::node::name::NodeName;
 
 /// The oldest and the newest supported version of the peer protocol. Two nodes use the newest that both support.
 ///
-/// The oldest is that of the first release, and stays: otherwise a cluster could not be upgraded node by node. Version 4
-/// adds commit notices, and version 5 call links. What a later version adds is sent only to peers that support it, see
-/// [`Hello::common_version`].
-pub const PEER_VERSIONS: (u16, u16) = (3, 5);
+/// The oldest is the newest of the last release, so that a cluster can be upgraded node by node. What a later version adds is
+/// sent only to peers that support it, see [`Hello::common_version`].
+pub const PEER_VERSIONS: (u16, u16) = (5, 5);
 /// The first byte of the stream that carries hellos.
 pub const CONTROL_LANE: u8 = 0;
 /// The kind of a hello's frame on the control lane.
@@ -122,6 +121,9 @@ pub struct Hello {
     /// How far it is with changing to `switches`; `None` if it has stored them.
     #[n(24)]
     pub switches_change: Option<SwitchesChange>,
+    /// The highest feature level that it accepts; `None` from the last release.
+    #[n(25)]
+    pub feature_level: Option<u8>,
 }
 
 /// The step of a member that was started with other replicated topics than before.
@@ -203,6 +205,7 @@ impl Hello {
             upstream: None,
             is_fed: false,
             switches_change: None,
+            feature_level: None,
         }
     }
 

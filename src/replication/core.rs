@@ -8,7 +8,7 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
-use super::background::cluster_duties::Progress;
+use super::background::cluster_duties::{Progress, awaited_level};
 use super::background::quorum_watch::QuorumView;
 use super::background::remote_links::RemoteLinks;
 use super::background::voter_watch::VoterAnswers;
@@ -237,6 +237,12 @@ impl Core {
             waiting_for: self.waiting.now(self.clock).map(|(reason, _)| reason),
             nodes: by_name(nodes),
         }
+    }
+
+    /// What the cluster waits for, if its feature level holds this node back.
+    pub(crate) fn awaited_level(&self) -> Option<String> {
+        let is_held = matches!(*self.progress.borrow(), Progress::Held { .. });
+        is_held.then(|| awaited_level(self.log_state.state.view().configuration()))?
     }
 
     /// One member's row of the status; it has addresses only if the member has sent a report.

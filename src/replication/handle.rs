@@ -356,12 +356,28 @@ impl Replication {
     /// administrator's first password if this node generated it: it is stored nowhere else.
     pub async fn started(&self) -> Option<String> {
         let mut progress = self.core.progress.clone();
-        let started = progress.wait_for(|now| matches!(now, Progress::Started { .. })).await;
+        let started = progress.wait_for(|now| *now != Progress::Waiting).await;
         match started.as_deref() {
-            Ok(Progress::Started { drawn_password }) => drawn_password.clone(),
+            Ok(Progress::Held { drawn_password } | Progress::Started { drawn_password }) => {
+                drawn_password.clone()
+            }
             // The task ended first: the node is stopping, and there is nothing to wait for.
             Ok(Progress::Waiting) | Err(_) => None,
         }
+    }
+
+    /// Returns when this node has started, and the cluster has a feature level at which it serves.
+    pub async fn serving(&self) {
+        let mut progress = self.core.progress.clone();
+        if progress.wait_for(|now| matches!(now, Progress::Started { .. })).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// What has to happen before this node serves, if the cluster's feature level is too low.
+    #[must_use]
+    pub fn awaited_level(&self) -> Option<String> {
+        self.core.awaited_level()
     }
 
     /// Whether the cluster may have been bootstrapped by this start.

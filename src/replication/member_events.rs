@@ -25,7 +25,6 @@ use crate::log_state::replay::journal_reader::MemberLogs;
 use crate::log_state::replay::outline::transfer::ANSWER_BYTES_MAX;
 use crate::status::NodeState;
 use quorate_domain::id::{Index, NodeId, Position};
-use quorate_domain::node::feature_level::FeatureLevel;
 
 /// How long a member may take to say where its log begins.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
@@ -105,15 +104,9 @@ pub(crate) async fn first_awaited(core: &Arc<Core>) -> Option<Position> {
 /// Keeps the answers of the members recent.
 pub(crate) async fn refresh(core: Arc<Core>) {
     loop {
-        if do_all_members_answer(&core) {
-            answers(&core).await;
-        }
+        answers(&core).await;
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
-}
-
-fn do_all_members_answer(core: &Core) -> bool {
-    core.log_state.state.shared_view().configuration().feature_level() >= FeatureLevel::FLEETS
 }
 
 /// The access of a journal reader to the other members.
@@ -196,7 +189,7 @@ async fn ask_members(core: &Core, former: Option<&Answers>) -> Answers {
     let at = core.clock.now();
     let roster = core.peers.roster();
     let mut last_starts = former.map(|it| it.last_starts.clone()).unwrap_or_default();
-    if former.is_none() && do_all_members_answer(core) {
+    if former.is_none() {
         // A voter that has been absent since this node started may have any event.
         let others = roster.voters().filter(|voter| voter.id != core.member.id);
         last_starts.extend(others.map(|voter| (voter.id, (Position::START, at))));

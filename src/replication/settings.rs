@@ -109,9 +109,6 @@ pub struct PeerSettings {
     pub identity: Identity,
     /// The cluster's authority.
     pub authority: Authority,
-    /// The versions of the peer protocol that the node offers:
-    /// [`PEER_VERSIONS`](quorate_protocol::peer_message::PEER_VERSIONS), or in a test those of an earlier release.
-    pub versions: (u16, u16),
 }
 
 /// Elections, leases, and the size of requests to followers.

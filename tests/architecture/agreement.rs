@@ -71,19 +71,3 @@ fn every_error_code_and_refusal_has_its_counters() {
     let refusals: Vec<&str> = std::iter::once("certificate").chain(refusals).collect();
     assert_eq!(REFUSAL.1, refusals);
 }
-
-/// A module that is renamed must not leave the table of log filters behind.
-#[test]
-fn log_filters_are_translated_to_modules_that_exist() {
-    let source = page("src/runtime/telemetry/log_targets.rs");
-    let targets: Vec<_> =
-        source.split('"').filter_map(|text| text.strip_prefix("quorate_")).collect();
-    assert!(targets.len() > 10, "the table has moved");
-    for target in targets {
-        let path = root().join("src").join(target.replace("::", "/"));
-        assert!(
-            path.is_dir() || path.with_extension("rs").is_file(),
-            "there is no quorate_{target}"
-        );
-    }
-}

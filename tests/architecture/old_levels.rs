@@ -26,7 +26,7 @@ const OLD_NAMES: [(&str, &[&str]); 2] = [
             "src/replication/members/reconciliation.rs",
         ],
     ),
-    ("LOCAL", &["src/replication/local/"]),
+    ("LOCAL", &["src/replication/local/", "src/gateway/session/service/commands.rs"]),
 ];
 
 #[test]

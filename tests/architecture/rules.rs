@@ -43,9 +43,12 @@ pub(crate) const FLOORS: &[&[&str]] = &[
     &["machine"],
 ];
 /// Folders of `src/domain` that belong to another room: the table of commands lists the files of `apply`.
-pub(crate) const ANNEXES: &[(&str, &str)] = &[("apply", "command")];
+pub(crate) const ANNEXES: &[(&str, &str)] = &[("apply", "command"), ("legacy", "command")];
 /// The imports that run up: a file of one of the two crates, and the path that it may name all the same.
 pub(crate) const STAIRS: &[(&str, &str)] = &[
+    // Every command is applied by the rules of its level.
+    ("context.rs", "legacy::Rules"),
+    ("configuration.rs", "legacy::Rules"),
     // The outcome of a removal lists paths.
     ("outcome.rs", "topic::path"),
     // A specification cannot be made with an illegal removal policy.
@@ -62,8 +65,11 @@ pub(crate) const STAIRS: &[(&str, &str)] = &[
 /// in `CommandRules`: a list elsewhere misses the next command silently.
 pub(crate) const COMMANDS_NAMED_MAX: usize = 5;
 /// The files that dispatch commands or make them.
-pub(crate) const COMMAND_LISTS: &[&str] =
-    &["src/domain/machine/", "src/gateway/session/request/translate/"];
+pub(crate) const COMMAND_LISTS: &[&str] = &[
+    "src/domain/legacy/levels.rs",
+    "src/domain/machine/",
+    "src/gateway/session/request/translate/",
+];
 
 /// Paths that the modules of a folder may not name, within or below their own crate.
 pub(crate) const WALLS: &[(&str, &[&str])] = &[

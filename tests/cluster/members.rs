@@ -397,7 +397,8 @@ async fn a_stop_is_not_safe_while_another_member_is_catching_up() {
 async fn a_node_that_is_outdated_while_it_joins_leaves_no_member_behind() {
     let mut cluster = TestCluster::new(1, &["n1", "n2"]);
     cluster.joining.insert("n2".to_owned(), false);
-    cluster.feature_levels = ["n1", "n2"].map(|node| (node.to_owned(), FeatureLevel::VIEWS)).into();
+    cluster.feature_levels =
+        ["n1", "n2"].map(|node| (node.to_owned(), FeatureLevel::SERVED)).into();
     cluster.start(&["n1"]).await;
     // The level stays until this member has started with a newer one too.
     let add = AddMember { name: "last".to_owned(), nonce: 7, replica: true };
@@ -406,7 +407,7 @@ async fn a_node_that_is_outdated_while_it_joins_leaves_no_member_behind() {
     cluster.restart("n1").await;
     let n1 = cluster.node("n1");
     let level = || n1.view().configuration().feature_level();
-    assert_eq!(level(), FeatureLevel::VIEWS);
+    assert_eq!(level(), FeatureLevel::SERVED);
     let node = n1.view().configuration().members().named("last").unwrap().0;
     let feature_level = FeatureLevel::NEWEST;
     let upgraded = Command::NodeStarted(NodeStarted { node, incarnation: 1, feature_level });

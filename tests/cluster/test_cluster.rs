@@ -22,7 +22,6 @@ use quorate::domain::topic::value::TypedValue;
 use quorate::gateway::session_rights;
 use quorate::local::{LocalLog, LocalLogSettings};
 use quorate::peer::{Authority, Identity};
-use quorate::protocol::peer_message::PEER_VERSIONS;
 use quorate::replica::{ProposeError, Retention, SessionProposer};
 use quorate::replication::{
     BootstrapSettings, Formation, NodeState, PeerSettings, Replication, ReplicationSettings,
@@ -69,7 +68,7 @@ pub(crate) struct TestCluster {
     pub(crate) clock: Clock,
     /// The seeds in a node's settings; all nodes where there is no entry.
     pub(crate) seeds: BTreeMap<String, Vec<String>>,
-    /// Of nodes with an older version.
+    /// Of nodes that are pinned to a lower level.
     pub(crate) feature_levels: BTreeMap<String, FeatureLevel>,
     /// What is replicated.
     pub(crate) switches: Switches,
@@ -169,10 +168,6 @@ impl TestCluster {
                 },
                 identity: Identity::from_pem(&certificate.certificate, &certificate.key).unwrap(),
                 authority: Authority::from_pem(&self.ca.certificate).unwrap(),
-                versions: match self.feature_levels.get(node) {
-                    Some(_) => (PEER_VERSIONS.0, PEER_VERSIONS.0),
-                    None => PEER_VERSIONS,
-                },
             },
             timing: self.timing,
             retention: self.retention,

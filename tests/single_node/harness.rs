@@ -14,7 +14,6 @@ use quorate::domain::node::name::NodeName;
 use quorate::domain::topic::path::TopicPath;
 use quorate::gateway::{Gateway, GatewayLimits, MqttFront};
 use quorate::protocol::handshake::{Credentials, Hello, Resume, Welcome};
-use quorate::protocol::peer_message::PEER_VERSIONS;
 use quorate::protocol::{ErrorCode, VERSION};
 use quorate::replica::{PERMITS, Retention};
 use quorate::replication::{
@@ -201,7 +200,6 @@ impl Node {
                 seeds: Vec::new(),
                 identity: identity(),
                 authority: authority.clone(),
-                versions: PEER_VERSIONS,
             },
             timing: Timing::default(),
             retention: Retention { segment_bytes: 4 << 20, keeps_unset_topics, ..retention },

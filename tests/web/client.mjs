@@ -154,21 +154,6 @@ describe('client', { concurrency: true }, () => {
     await assert.rejects(connect(node.url, { connectTimeout: 200 }), { name: 'Unreachable', message: /ECONNREFUSED/ });
   });
 
-  test('a refusal of a ticket is final only at the first node', async () => {
-    const refuse = (link) => link.send({ refused: { code: 402, text: 'the ticket is not known here' } });
-    const [given, named] = [await FakeNode.start(refuse), await FakeNode.start(refuse)];
-    const busy = { refused: { code: 504, text: 'not ready', nodes: [{ name: 'n3', address: named.url }] } };
-    let tries = 0;
-    const node = await FakeNode.start((link) => {
-      tries += 1;
-      return tries < 3 ? link.send(busy) : link.welcome();
-    });
-    const session = await connect([node.url, given.url], { ticket: 'once' });
-    assert.equal(tries, 3);
-    for (const each of [node, given, named]) each.stop();
-    await session.close();
-  });
-
   test('a ticket callback replaces tickets that are lost with their node', async () => {
     const [node, shown] = [await FakeNode.start(), []];
     let calls = 0;

@@ -5,12 +5,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use quorate_client::Client;
+use quorate_client::{Client, ErrorCode, SessionlessReadError, SessionlessReader};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::super::failure::Failure;
 use super::super::output;
+use super::super::profile::unseen;
 
 /// How often the status is asked for until every voter has answered.
 const STATUS_TRIES: usize = 3;
@@ -113,20 +115,64 @@ impl Plan {
     }
 }
 
-async fn status_of(client: &Client) -> anyhow::Result<Value> {
-    let status = client.cluster_status().await?;
-    serde_json::from_slice(&status).context("the node's status is not valid JSON")
+/// The way to the cluster.
+#[derive(Clone, Copy)]
+pub(super) enum Access<'a> {
+    Session(&'a Client),
+    /// A cluster that waits for its feature level opens no session.
+    Sessionless(&'a SessionlessReader),
+}
+
+impl Access<'_> {
+    async fn status(self) -> anyhow::Result<Value> {
+        let status = match self {
+            Self::Session(client) => client.cluster_status().await?,
+            Self::Sessionless(reader) => reader.cluster_status().await.map_err(unseen)?,
+        };
+        serde_json::from_slice(&status).context("the node's status is not valid JSON")
+    }
+
+    async fn remove(self, name: &str) -> anyhow::Result<()> {
+        match self {
+            Self::Session(client) => Ok(client.remove_member(name).await?),
+            Self::Sessionless(reader) => remove_without_session(reader, name).await.map_err(unseen),
+        }
+    }
+
+    /// Whether the cluster is known to have a feature level that is too low to serve.
+    pub(super) async fn is_held(self) -> bool {
+        let level = self.status().await.ok().and_then(|it| it.get("feature_level")?.as_u64());
+        level.is_some_and(|level| level < FeatureLevel::SERVED.0.into())
+    }
+}
+
+/// A request without a session has a short deadline, which a busy cluster can miss although it carries the request out.
+async fn remove_without_session(
+    reader: &SessionlessReader,
+    name: &str,
+) -> Result<(), SessionlessReadError> {
+    let clock = Clock::system();
+    let started = clock.now();
+    loop {
+        let result = reader.remove_member(name).await;
+        let Err(SessionlessReadError::Request(error)) = &result else { return result };
+        match error.code() {
+            Some(ErrorCode::Deadline) if clock.since(started) < REMOVAL_PATIENCE => {}
+            Some(ErrorCode::NoSuchMember) => return Ok(()),
+            _ => return result,
+        }
+    }
 }
 
 /// Removes a member; with `replace`, waits until another node has joined under its name.
 pub(super) async fn remove(
-    client: &Client,
+    cluster: Access<'_>,
     removal: &Removal,
     replace: bool,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let Removal { name, dry_run, force } = removal;
-    let (status, plan) = plan_of(client, name).await?;
+    let (status, plan) = plan_of(cluster, name).await?;
     if !json {
         output::line(format!("now      {}", plan.before.text()));
         output::line(format!("without  {}", plan.after.text()));
@@ -135,8 +181,8 @@ pub(super) async fn remove(
         return Err(anyhow::anyhow!(refusal));
     }
     if !dry_run {
-        client.remove_member(name).await?;
-        wait_until_gone(client, name, id_of(&status, name), replace).await?;
+        cluster.remove(name).await?;
+        wait_until_gone(cluster, name, id_of(&status, name), replace).await?;
     }
     if json {
         let (before, after) = (plan.before.json(), plan.after.json());
@@ -151,10 +197,10 @@ pub(super) async fn remove(
 
 /// What the removal of `name` changes, and the status that says so. A node that answers late looks as
 /// if it were away: then the status is asked for again.
-async fn plan_of(client: &Client, name: &str) -> anyhow::Result<(Value, Plan)> {
+async fn plan_of(cluster: Access<'_>, name: &str) -> anyhow::Result<(Value, Plan)> {
     let mut tries = 0;
     loop {
-        let status = status_of(client).await?;
+        let status = cluster.status().await?;
         let plan = Plan::of(&status, name);
         let plan =
             plan.ok_or_else(|| Failure::usage(format!("the cluster has no member {name}")))?;
@@ -168,7 +214,7 @@ async fn plan_of(client: &Client, name: &str) -> anyhow::Result<(Value, Plan)> {
 
 /// Waits until the member `former` is removed and, with `replace`, another has its name.
 async fn wait_until_gone(
-    client: &Client,
+    cluster: Access<'_>,
     name: &str,
     former: Option<String>,
     replace: bool,
@@ -176,7 +222,7 @@ async fn wait_until_gone(
     let (clock, mut is_noted) = (Clock::system(), false);
     let started = clock.now();
     loop {
-        let id = id_of(&status_of(client).await?, name);
+        let id = id_of(&cluster.status().await?, name);
         if id != former && (id.is_some() || !replace) {
             return Ok(());
         }
@@ -203,7 +249,7 @@ fn id_of(status: &Value, name: &str) -> Option<String> {
 /// Lets another member lead.
 pub(super) async fn transfer(client: &Client, to: Option<&str>) -> anyhow::Result<ExitCode> {
     client.transfer_leadership(to).await?;
-    let status = status_of(client).await?;
+    let status = Access::Session(client).status().await?;
     let leader = status.get("leader").and_then(Value::as_str).unwrap_or("another member");
     output::line(format!("{leader} leads"));
     Ok(ExitCode::DONE)

@@ -16,6 +16,7 @@ use clap::Subcommand;
 
 use quorate_runtime::supervisor::ExitCode;
 
+use self::members::Access;
 use super::profile::ProfileArguments;
 use super::runtime;
 
@@ -72,12 +73,12 @@ enum Subcommands {
     ///
     /// Until then, the cluster reports that its backup has stopped. Nothing is deleted from any store.
     ForgetBackup,
-    /// Show what a higher feature level would refuse or change in this cluster.
+    /// Check that the cluster is ready for a higher feature level.
     ///
     /// Run it when all nodes have been upgraded and cluster.feature_level is still pinned, so that you can still roll back.
-    /// It changes nothing. The exit code is 1 if something that works now would be refused, or if the check is incomplete.
+    /// It changes nothing. The exit code is 1 if a member does not answer, or runs an earlier release.
     UpgradeCheck {
-        /// The feature level to check. The default is the newest level that the node supports.
+        /// The feature level to check. The default is the newest level that this command supports.
         #[arg(long, value_name = "N")]
         level: Option<u8>,
     },
@@ -89,10 +90,19 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         if let Subcommands::Status { watch } = command {
             return status::run(&profile, json, watch).await;
         }
+        if let Subcommands::Remove(removal) | Subcommands::Replace(removal) = &command {
+            let reader = profile.onlooker()?;
+            let cluster = Access::Sessionless(&reader);
+            if cluster.is_held().await {
+                let replace = matches!(command, Subcommands::Replace(_));
+                return members::remove(cluster, removal, replace, json).await;
+            }
+        }
         let client = profile.connect(None).await?;
+        let cluster = Access::Session(&client);
         let done = match &command {
-            Subcommands::Remove(removal) => members::remove(&client, removal, false, json).await,
-            Subcommands::Replace(removal) => members::remove(&client, removal, true, json).await,
+            Subcommands::Remove(removal) => members::remove(cluster, removal, false, json).await,
+            Subcommands::Replace(removal) => members::remove(cluster, removal, true, json).await,
             Subcommands::Transfer { name } => members::transfer(&client, name.as_deref()).await,
             Subcommands::Snapshot { node } => snapshot::take(&client, node.as_deref(), json).await,
             Subcommands::UpgradeCheck { level } => upgrade_check::run(&client, *level, json).await,

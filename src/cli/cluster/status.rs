@@ -144,7 +144,7 @@ fn feature_level(status: &Value) -> String {
     }
 }
 
-/// A line with the size of the state and its limit. Nodes of earlier versions report neither.
+/// A line with the size of the state and its limit.
 fn state_size(status: &Value) -> String {
     let mebibytes = |key: &str| Some(status.get(key)?.as_u64()? as f64 / f64::from(1 << 20));
     match (mebibytes("state_bytes"), mebibytes("state_limit_bytes")) {
@@ -156,7 +156,7 @@ fn state_size(status: &Value) -> String {
     }
 }
 
-/// A line with the age of the oldest entry that any node retains. Nodes of earlier versions do not report it.
+/// A line with the age of the oldest entry that any node retains.
 fn retained(nodes: &[Value]) -> String {
     let ages = nodes.iter().filter_map(|node| node.get("retained_ms")?.as_u64());
     ages.max().map(|ms| format!("the log reaches back {}\n", span(ms))).unwrap_or_default()

@@ -1,9 +1,10 @@
-//! `quorate cluster upgrade-check`: prints what a higher feature level would refuse or change.
+//! `quorate cluster upgrade-check`: prints what would prevent a higher feature level.
 
 use anyhow::Context;
 use serde::Deserialize;
 
 use quorate_client::{Client, ErrorCode, RequestError};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_runtime::supervisor::ExitCode;
 
 use crate::failure::Failure;
@@ -19,10 +20,7 @@ struct Report {
 
 #[derive(Debug, Deserialize)]
 struct Finding {
-    severity: String,
     text: String,
-    count: usize,
-    examples: Vec<String>,
 }
 
 pub(super) async fn run(
@@ -30,13 +28,16 @@ pub(super) async fn run(
     level: Option<u8>,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let text = client.upgrade_check(level).await.map_err(|error| match error {
-        RequestError::Refused { code: ErrorCode::FeatureLevel, text } => Failure::usage(text),
-        _ if matches!(error.code(), Some(ErrorCode::Undecodable | ErrorCode::Malformed)) => anyhow::anyhow!(
-            "{} runs an earlier version, which cannot make this check; upgrade all nodes with a pinned \
-             cluster.feature_level first",
-            client.node()
-        ),
+    // A node of the last release would check only its own level, and find nothing.
+    let checked = level.unwrap_or(FeatureLevel::NEWEST.0);
+    let text = client.upgrade_check(Some(checked)).await.map_err(|error| match error {
+        RequestError::Refused { code: ErrorCode::FeatureLevel, text } => match level {
+            Some(_) => Failure::usage(text),
+            None => anyhow::anyhow!(
+                "{text}; upgrade {} and this command to the same release",
+                client.node()
+            ),
+        },
         _ => error.into(),
     })?;
     let report: Report = serde_json::from_str(&text).context("the node's report is malformed")?;
@@ -54,20 +55,15 @@ impl Report {
         if now == then {
             return vec![format!("The cluster already has feature level {now}.")];
         }
-        let mut lines = Vec::new();
-        for Finding { severity, text, count, examples } in &self.findings {
-            lines.push(format!("{severity}: {}", output::visible(text)));
-            let named = examples.iter().filter(|example| !text.contains(example.as_str()));
-            lines.extend(named.map(|example| format!("  {}", output::visible(example))));
-            if *count > examples.len() {
-                lines.push(format!("  {count} in all"));
+        let line = |Finding { text }: &Finding| output::visible(text).to_string();
+        let mut lines: Vec<String> = self.findings.iter().map(line).collect();
+        lines.push(match self.safe {
+            true => {
+                format!("All members are ready for the rise from feature level {now} to {then}.")
             }
-        }
-        let rise = format!("the rise from feature level {now} to {then}");
-        lines.push(match (self.safe, self.findings.is_empty()) {
-            (true, true) => format!("Nothing that this cluster stores is affected by {rise}."),
-            (true, false) => format!("Nothing that this cluster stores is refused after {rise}."),
-            (false, _) => format!("Resolve the findings marked refuses or unknown before {rise}."),
+            false => format!(
+                "Resolve these findings before the rise from feature level {now} to {then}."
+            ),
         });
         lines
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod backlog;
 mod documents;
+pub(super) mod encoding;
 pub(super) mod feeder;
 mod fields;
 mod findings;

@@ -12,7 +12,7 @@ use super::documents::{self, Item};
 use super::input::{Input, Refused};
 use super::line::{self, LineProblem, Update};
 use super::table::{RowProblem, Table, TableProblem};
-use crate::encoding::with_advice;
+use crate::feed::encoding::with_advice;
 use quorate_domain::id::Position;
 use quorate_runtime::config::text_file::NotText;
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
-use crate::encoding::EncodingArgument;
+use crate::feed::encoding::EncodingArgument;
 use crate::feed::feeder::{FeedOptions, Feeder, Policies};
 use crate::feed::updates::{InputError, Updates};
 use crate::feed::{Change, Findings, ReadOptions, Update};

@@ -232,9 +232,7 @@ async fn change(
 /// Applies or checks a script, and names roles that it gives and that have no permissions.
 async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<u64, RequestError> {
     let (version, warnings) = client.change_security_with_warnings(script, options).await?;
-    for warning in warnings {
-        output::note(format!("warning: {warning}"));
-    }
+    warn(warnings);
     // A principal that may change the rules but not see them gets no hints.
     if let Ok(rules) = client.security_rules(None).await {
         let mut unknown = unknown_roles(script, &rules.script);
@@ -256,6 +254,12 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
         }
     }
     Ok(version)
+}
+
+fn warn(warnings: Vec<String>) {
+    for warning in warnings {
+        output::note(format!("warning: {warning}"));
+    }
 }
 
 /// Revokes a principal's tokens, or removes it, and ends its sessions; gives how many there were.

@@ -178,7 +178,7 @@ async fn replace(
 ) -> anyhow::Result<()> {
     let options = ScriptOptions { replaces: true, expected: Some(newest.version), check: dry_run };
     let (version, warnings) = client.change_security_with_warnings(script, options).await?;
-    warn(script, warnings);
+    warn(warnings);
     // The cluster leaves out tokens that it does not have.
     let is_left_out = |rule: &&str| {
         let statements = Script::parse(rule).unwrap_or_default().statements;

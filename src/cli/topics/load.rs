@@ -7,8 +7,8 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
-use crate::encoding::EncodingArgument;
 use crate::failure::Failure;
+use crate::feed::encoding::EncodingArgument;
 use crate::feed::feeder::{FeedOptions, Feeder, Policies};
 use crate::feed::updates::Updates;
 use crate::feed::{DecimalMark, Findings, ReadOptions, TableOptions, Template, TypedColumn};

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::encoding::{EncodingArgument, with_advice};
 use crate::failure::Failure;
+use crate::feed::encoding::{EncodingArgument, with_advice};
 use crate::output;
 use crate::profile::{ProfileArguments, watched};
 use quorate_client::{

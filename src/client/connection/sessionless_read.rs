@@ -62,6 +62,18 @@ impl SessionlessReader {
         }
     }
 
+    /// Removes a member, like [`Client::remove_member`](crate::Client::remove_member). This also works in a cluster that opens
+    /// no session until that member has been upgraded or removed.
+    ///
+    /// # Errors
+    /// Returns a [`SessionlessReadError`] if no node answers, or if the request is refused.
+    pub async fn remove_member(&self, name: &str) -> Result<(), SessionlessReadError> {
+        match self.read(Query::RemoveMember(name.to_owned())).await?.answer {
+            Answer::Configured => Ok(()),
+            _ => Err(RequestError::Mismatched.into()),
+        }
+    }
+
     /// Returns the metrics of all members, like [`Client::metrics`](crate::Client::metrics).
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use quorate_domain::topic::path::TopicPath;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::{Answer, SessionQuestion};
 
-/// The fields of the answer are described in `docs/reference/session-queries.md`.
+/// The fields of the answer are described in `docs/reference/protocol.md#12-queries-that-explain-a-session`.
 pub(crate) async fn explain(
     context: &Arc<GatewayContext>,
     reader: &Reader,

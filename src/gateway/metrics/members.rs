@@ -11,7 +11,7 @@ use super::lags;
 use crate::context::GatewayContext;
 use crate::diagnosis::activity;
 use crate::diagnosis::search::SearchText;
-use crate::session::request::cluster::upgrade_check::Abilities;
+use crate::session::request::cluster::upgrade_check;
 use crate::session::request::reads::refused;
 use quorate_domain::id::{NodeId, SessionId};
 use quorate_domain::selector::whole_value;
@@ -70,9 +70,7 @@ pub(crate) async fn metric_history(
     session: SessionId,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    // A member of an earlier version sees only the filter, which matches no metric.
-    let call =
-        MetricsCall { history: Some(true), filter: Some("-".to_owned()), ..MetricsCall::default() };
+    let call = MetricsCall { history: Some(true), ..MetricsCall::default() };
     ask_members(context, session, None, call, patience).await
 }
 
@@ -82,9 +80,7 @@ pub(crate) async fn session_lags(
     session: SessionId,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    // A member of an earlier version sees only the filter, which matches no metric.
-    let call =
-        MetricsCall { lags: Some(true), filter: Some("-".to_owned()), ..MetricsCall::default() };
+    let call = MetricsCall { lags: Some(true), ..MetricsCall::default() };
     ask_members(context, session, None, call, patience).await
 }
 
@@ -95,8 +91,7 @@ pub(crate) async fn session_activity(
     of: SessionId,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    let filter = Some("-".to_owned());
-    let call = MetricsCall { activity: Some(of), filter, ..MetricsCall::default() };
+    let call = MetricsCall { activity: Some(of), ..MetricsCall::default() };
     ask_members(context, session, None, call, patience).await
 }
 
@@ -108,20 +103,17 @@ pub(crate) async fn disconnections(
     patience: Duration,
 ) -> Result<Answer, Answer> {
     SearchText::parse(text)?;
-    let filter = Some("-".to_owned());
-    let call =
-        MetricsCall { disconnections: Some(text.to_owned()), filter, ..MetricsCall::default() };
+    let call = MetricsCall { disconnections: Some(text.to_owned()), ..MetricsCall::default() };
     ask_members(context, session, None, call, patience).await
 }
 
-/// The [`Abilities`] of every member, as JSON. The text of a member of an earlier version is empty.
+/// The [abilities](upgrade_check::abilities) of every member, as JSON.
 pub(crate) async fn abilities(
     context: &Arc<GatewayContext>,
     session: SessionId,
     patience: Duration,
 ) -> Vec<NodeMetrics> {
-    let filter = Some("-".to_owned());
-    let call = MetricsCall { abilities: Some(true), filter, ..MetricsCall::default() };
+    let call = MetricsCall { abilities: Some(true), ..MetricsCall::default() };
     answers_of(context, session, None, call, patience).await
 }
 
@@ -178,7 +170,6 @@ async fn ask(
         return own(context, call).await;
     }
     let calls = context.replication.calls();
-    // A member of an earlier version would answer with its metrics.
     let purpose = if call.detail.is_some() { CallPurpose::Details } else { CallPurpose::Metrics };
     let asked = async {
         let _place = calls.place(node, purpose, session.0).await;
@@ -226,7 +217,7 @@ async fn own(context: &GatewayContext, call: &MetricsCall) -> NodeMetrics {
     }
     let (text, is_cut) = match call.detail {
         None if call.history == Some(true) => history::table(context.clock.now(), bytes_max),
-        None if call.abilities == Some(true) => (Abilities::of(context).to_json(), false),
+        None if call.abilities == Some(true) => (upgrade_check::abilities(context), false),
         None if call.lags == Some(true) => return own_lags(context, bytes_max).await,
         None => return own_metrics(context, call, bytes_max).await,
         Some(NodeDetail::Settings) => {

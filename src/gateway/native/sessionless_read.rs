@@ -45,7 +45,7 @@ pub(crate) async fn answer(
     };
     if !shows {
         let code = refusal::state(state).unwrap_or(ErrorCode::NotReady);
-        return Err(OpenRefused::new(code, format!("the node is {state}")));
+        return Err(OpenRefused::new(code, refusal::state_text(&context.replication, state)));
     }
     // The monitoring port shows the status without any credentials.
     if !is_status {

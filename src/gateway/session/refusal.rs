@@ -7,7 +7,7 @@ use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::{Acknowledged, Reply};
 use quorate_replication::log_state::{ProposeError, Refusal};
-use quorate_replication::{NodeState, ReadError};
+use quorate_replication::{NodeState, ReadError, Replication};
 use quorate_runtime::telemetry::metrics;
 
 /// When a client may send again what there was no permit for, in milliseconds.
@@ -175,6 +175,15 @@ pub(crate) fn state(state: NodeState) -> Option<ErrorCode> {
         | NodeState::Joining
         | NodeState::CatchingUp
         | NodeState::Poisoned => Some(ErrorCode::NotReady),
+    }
+}
+
+/// The text of that refusal. It names the remedy if the cluster waits for an operator.
+#[must_use]
+pub(crate) fn state_text(replication: &Replication, state: NodeState) -> String {
+    match replication.awaited_level() {
+        Some(awaited) => format!("the node is {state}, and waits for {awaited}"),
+        None => format!("the node is {state}"),
     }
 }
 

@@ -228,7 +228,7 @@ limits! {
     ConsoleLogins = "console_logins", Cluster, Fixed(super::CONSOLE_LOGINS_MAX),
         "console logins", "log out of unused consoles";
     RemovalPolicies = "removal_policies", Cluster, Fixed(super::REMOVAL_POLICIES_MAX),
-        "removal policies below feature level 8 or on local topics", "remove some topics, or finish the upgrade";
+        "removal policies on local topics", "remove some topics";
     Views = "views", Cluster, Fixed(super::VIEWS_MAX),
         "topic views", "remove a view";
     ViewBytes = "view_bytes", Cluster, Fixed(super::VIEWS_BYTES_MAX),

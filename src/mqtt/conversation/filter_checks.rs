@@ -1,10 +1,9 @@
 //! The refusal of filters that could be granted, but would never deliver a message.
 
-use crate::names::{self, BRIDGE_STATES, QUEUE};
+use crate::names::{self, BRIDGE_STATES};
 use crate::reasons::Refusal;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::selector::Selector;
 use quorate_domain::topic::path_range::PathRange;
@@ -35,11 +34,6 @@ pub(super) fn selector_for(
     let invalid = |text: String| Refusal::new(ErrorCode::InvalidSelector, text);
     let selector = names::without_share(filter).and_then(names::selector_of);
     let selector = selector.ok_or_else(|| invalid(names::broken_rule(filter)))?;
-    if filter.starts_with(QUEUE) && view.configuration().feature_level() < FeatureLevel::BUDGETS {
-        // A node of an earlier version would discard the messages of such a member.
-        let text = "$queue/ needs an upgrade of every node of the cluster; use $share/";
-        return Err(Refusal::new(ErrorCode::FeatureLevel, text));
-    }
     match why_silent(filter) {
         Some(text) if !has_topic(context, view, session, &selector) => Err(invalid(text)),
         _ => Ok(selector),

@@ -146,7 +146,7 @@ impl Conversation {
                             unprefixed_max: Some(
                                 self.incoming.context().limits.mqtt.leading_wildcards_max,
                             ),
-                            limits: limits_of(self.incoming.context(), &view),
+                            limits: Some(limits_of(self.incoming.context())),
                         }))
                     };
                     (with(is_shared && is_known), (is_shared && !is_known).then(|| with(true)))

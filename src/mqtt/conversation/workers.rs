@@ -48,7 +48,7 @@ impl Conversation {
             wanted: Some((SubscriptionOptions::WORKER_SELECTOR.to_owned(), options)),
             keeps_ended: false,
             unprefixed_max: None,
-            limits: limits_of(context, view),
+            limits: Some(limits_of(context)),
         })))
     }
 

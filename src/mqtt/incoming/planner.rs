@@ -13,7 +13,6 @@ use quorate_domain::command::{
 };
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::session::wills::Will;
@@ -173,8 +172,7 @@ impl Planner<'_> {
         let topics = self.view.topics();
         let is_of_message =
             |topic: &Topic| topics.of_messages().principal_of(topic.info().id).is_some();
-        self.view.configuration().feature_level() >= FeatureLevel::BUDGETS
-            && self.context.limits.mqtt.topic_type != Some(topic_type)
+        self.context.limits.mqtt.topic_type != Some(topic_type)
             && !topic_type.is_number()
             && topics.at(path).is_none_or(is_of_message)
     }

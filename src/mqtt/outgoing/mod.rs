@@ -51,7 +51,6 @@ use crate::connection::output::Output;
 use quorate_domain::command::{Command, ReceiptsAdvance, Subscribe, TakeJobs};
 use quorate_domain::id::{Index, Position};
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::messaging::receipts::Receipts;
 use quorate_gateway::context::GatewayContext;
@@ -96,9 +95,6 @@ impl Outgoing {
         let receive_maximum = asked.number(id::RECEIVE_MAXIMUM);
         let mut window = Window::of_connection(receive_maximum, lasting, welcome.epoch, resumed_at);
         window.lineage = welcome.lineage;
-        if view.configuration().feature_level() >= FeatureLevel::BUDGETS {
-            window.record_progress(lasting.map(Messaging::receipts));
-        }
         let aliases_max = asked.number(id::TOPIC_ALIAS_MAXIMUM).unwrap_or(0);
         let packets = Packets::new(
             accepted.format.version,
@@ -320,11 +316,7 @@ impl Outgoing {
 
     /// Has the receipts recorded together with those of other sessions. False: they need a command of this session.
     pub(super) fn advance_receipts(&mut self, epoch: u32) -> bool {
-        let Recipient { context, front, session } = &self.recipient;
-        if context.replication.shared_view().configuration().feature_level() < FeatureLevel::FLEETS
-        {
-            return false;
-        }
+        let Recipient { front, session, .. } = &self.recipient;
         let Some(Receipts { position, sent, retained, .. }) =
             self.sender.window.take_plain_receipts(self.retained.sent_until())
         else {

@@ -1,4 +1,4 @@
-//! The object `status.json` of a history: its name, its origin, and what its folder has to contain. From feature level 8 on.
+//! The object `status.json` of a history: its name, its origin, and what its folder has to contain.
 //!
 //! It is the only object that is replaced. A history can be restored without it.
 

@@ -19,7 +19,6 @@ use super::socket::{self, Listener, is_trusted};
 use super::{Holder, LOCK};
 use quorate_domain::command::{ChangeSecurity, Command};
 use quorate_domain::limits::PASSWORD_BYTES_MAX;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::security::script::{Password, Script, Statement};
 use quorate_replication::{Replication, hash_password};
@@ -213,10 +212,6 @@ impl Requests {
     fn command(&self, request: &Request) -> Result<Command, String> {
         let view = self.replication.view();
         let (configuration, principal) = (view.configuration(), &request.principal);
-        if configuration.feature_level() < FeatureLevel::SECURITY {
-            let level = FeatureLevel::SECURITY.0;
-            return Err(format!("this requires feature level {level}; upgrade the cluster"));
-        }
         let password = Password::Hash(request.hash.clone());
         let script = Statement::SetPassword { name: principal.clone(), password }.to_string();
         let security = configuration.security();

@@ -55,7 +55,10 @@ pub fn spawn_remote_links(
         clock,
         permits: Arc::new(Semaphore::new(PROPOSING_MAX)),
     };
-    supervisor.spawn_until_stop("remote servers", links.run());
+    supervisor.spawn_until_stop("remote servers", async move {
+        links.replication.serving().await;
+        links.run().await;
+    });
 }
 
 struct RemoteServers {

@@ -29,7 +29,6 @@ use super::{Environment, ListenAddresses, Network, Node, SimulatedNode, files};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_gateway::{self as gateway, Gateway, GatewayLimits, ListenError, Logs, NodeFigures};
 use quorate_mqtt::{MqttFront, MqttListener};
-use quorate_protocol::peer_message::PEER_VERSIONS;
 use quorate_replication::local::LocalLog;
 use quorate_replication::{BootstrapSettings, Quorum, Replication, Timing, Waiting};
 use quorate_runtime::clock::Clock;
@@ -57,7 +56,6 @@ pub(super) struct Setup {
     pub(super) authority: Authority,
     pub(super) bootstrap: BootstrapSettings,
     pub(super) timing: Timing,
-    pub(super) peer_versions: (u16, u16),
 }
 
 impl Setup {
@@ -76,7 +74,7 @@ impl Setup {
             anonymous: settings.security.anonymous.unwrap_or(false),
         };
         let timing = part_settings::timing(&settings.cluster);
-        Ok(Self { identity, web, authority, bootstrap, timing, peer_versions: PEER_VERSIONS })
+        Ok(Self { identity, web, authority, bootstrap, timing })
     }
 
     fn simulated(settings: &NodeSettings, node: SimulatedNode) -> Self {
@@ -85,8 +83,8 @@ impl Setup {
             are_deadlines_short: node.are_deadlines_short,
             ..part_settings::timing(&settings.cluster)
         };
-        let SimulatedNode { identity, authority, bootstrap, peer_versions, .. } = node;
-        Self { web: identity.clone(), identity, authority, bootstrap, timing, peer_versions }
+        let SimulatedNode { identity, authority, bootstrap, .. } = node;
+        Self { web: identity.clone(), identity, authority, bootstrap, timing }
     }
 }
 
@@ -192,7 +190,15 @@ pub(super) async fn build(
     if let Some(directory) = &directory {
         directory.write_ports(&listen_addresses, serves_browsers, supervisor)?;
     }
-    announce(&replication, &listen_addresses, web_address.as_ref());
+    if replication.awaited_level().is_some() {
+        let (replication, web) = (replication.clone(), web_address.clone());
+        supervisor.spawn_until_stop("announcement", async move {
+            replication.serving().await;
+            announce(&replication, &listen_addresses, web.as_ref());
+        });
+    } else {
+        announce(&replication, &listen_addresses, web_address.as_ref());
+    }
     Ok(Node {
         replication,
         local,

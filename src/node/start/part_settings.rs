@@ -74,7 +74,6 @@ pub(super) fn replication(
             upstream: cluster.upstream.clone(),
             identity: setup.identity.clone(),
             authority: setup.authority.clone(),
-            versions: setup.peer_versions,
         },
         timing: setup.timing,
         retention: retention(settings).on_disk_of(disks.bytes),

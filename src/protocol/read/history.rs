@@ -108,7 +108,7 @@ impl PastUpdate {
         Self { index, wall_time_ms, value, headers }
     }
 
-    /// Returns the headers that the publisher sent with the value. Nodes at feature level 5 report no headers.
+    /// Returns the headers that the publisher sent with the value.
     #[must_use]
     pub fn headers(&self) -> Headers {
         self.headers.as_deref().and_then(|map| Headers::from_bytes(map).ok()).unwrap_or_default()

@@ -1,7 +1,7 @@
 //! The gate of `cluster.quorum`: a leader serves nothing while fewer voters are live than its settings want.
 //!
 //! The leader alone counts them. Its hello says that its gate is closed, so that the nodes that follow it do not
-//! serve either, and what its settings want, so that every node shows it. Members of earlier versions skip both.
+//! serve either, and what its settings want, so that every node shows it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -28,7 +28,6 @@ use crate::log_state::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
 use crate::log_state::{AppliedLog, RequestedSnapshot};
 use crate::status::NodeState;
 use quorate_domain::id::{NodeId, Position};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_runtime::supervisor::{StopSignal, Supervisor, offload};
 use quorate_runtime::telemetry::repeated::Repeated;
 use quorate_runtime::telemetry::{event, metrics};
@@ -280,8 +279,7 @@ impl Snapshotter {
         let newest = *snapshots.first()?;
         if *queued < newest {
             let view = self.log_state.state.view();
-            let has_queue = view.configuration().feature_level() >= FeatureLevel::BUDGETS;
-            *queued = match has_queue.then(|| view.sessions().unqueued_after()).flatten() {
+            *queued = match view.sessions().unqueued_after() {
                 None => newest,
                 Some(after) if after == Position::end_of_entry(after.index.entry()) => {
                     after.index.entry()

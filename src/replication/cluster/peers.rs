@@ -160,11 +160,6 @@ impl Peers {
         (info.connected && roster.is_member(&info.hello)).then_some((info.connection, info.remote))
     }
 
-    /// The version of the peer protocol that this node uses with a member.
-    pub(crate) fn version(&self, node: NodeId) -> Option<u16> {
-        self.mesh.hello().common_version(&self.hello(node)?)
-    }
-
     /// Waits until a member is connected, at most for `patience`.
     pub(crate) async fn wait_connected(&self, node: u64, patience: Duration) {
         let roster = self.roster();

@@ -190,10 +190,8 @@ impl LocalLog {
         let forgetting = Arc::default();
         let local =
             Self { log_state, health, history, index, lineage, replicated, group, forgetting };
-        local.await_begin(start, feature_level, retention.state_bytes).await?.map_err(fault)?;
-        if let Some(planned) =
-            retention.state_bytes.filter(|_| feature_level >= FeatureLevel::BUDGETS)
-        {
+        local.await_begin(start, retention.state_bytes).await?.map_err(fault)?;
+        if let Some(planned) = retention.state_bytes {
             local.group.spawn_until_stop("local capacity", local.clone().follow_capacity(planned));
         }
         Ok(local)
@@ -203,13 +201,12 @@ impl LocalLog {
     async fn await_begin(
         &self,
         start: LocalStart,
-        feature_level: FeatureLevel,
         state_bytes: Option<u64>,
     ) -> Result<io::Result<()>, LocalLogError> {
         let (local, (sender, begun)) = (self.clone(), oneshot::channel());
         self.group.spawn("local start", async move {
             // On a full disk the node's start has continued without the result.
-            let _unheard = sender.send(local.begin(start, feature_level, state_bytes).await);
+            let _unheard = sender.send(local.begin(start, state_bytes).await);
         });
         tokio::select! {
             result = begun => result.map_err(|_| LocalLogError::Stopped),
@@ -226,13 +223,8 @@ impl LocalLog {
     }
 
     /// Records this start; on a full disk, once there is space.
-    async fn begin(
-        &self,
-        mut start: LocalStart,
-        feature_level: FeatureLevel,
-        state_bytes: Option<u64>,
-    ) -> io::Result<()> {
-        while let Err(error) = self.begin_run(start.number(), feature_level, state_bytes).await {
+    async fn begin(&self, mut start: LocalStart, state_bytes: Option<u64>) -> io::Result<()> {
+        while let Err(error) = self.begin_run(start.number(), state_bytes).await {
             let refusal = error.get_ref().and_then(|error| error.downcast_ref::<ProposeError>());
             let is_refused = refusal == Some(&ProposeError::Refused(Refusal::DiskFull));
             if !is_refused && self.health.lacks().is_none() {
@@ -245,12 +237,7 @@ impl LocalLog {
     }
 
     /// Records the node and what it can read and hold, as a cluster of one.
-    async fn begin_run(
-        &self,
-        start: u64,
-        feature_level: FeatureLevel,
-        state_bytes: Option<u64>,
-    ) -> io::Result<()> {
+    async fn begin_run(&self, start: u64, state_bytes: Option<u64>) -> io::Result<()> {
         if self.view().configuration().identity().is_none() {
             let own = Member { name: "local".to_owned(), nonce: 1, role: MemberRole::Voter };
             let bootstrap = BootstrapCluster {
@@ -259,14 +246,13 @@ impl LocalLog {
                 members: BTreeMap::from([(OWN, own)]),
                 admin_password: String::new(),
                 anonymous: false,
+                feature_level: FeatureLevel::default(),
             };
             self.own_command(&Command::BootstrapCluster(bootstrap)).await?;
         }
-        // A node that is pinned to a lower level may return to a version that cannot read a capacity.
-        let state_bytes = state_bytes.filter(|_| feature_level >= FeatureLevel::BUDGETS);
         // Roles and permissions are in the cluster's log: the gateway checks commands for this one.
-        let feature_level = feature_level.min(FeatureLevel::SESSION_CONTROL);
-        let started = NodeStarted { node: OWN, incarnation: start, feature_level };
+        let started =
+            NodeStarted { node: OWN, incarnation: start, feature_level: FeatureLevel::LOCAL };
         self.own_command(&Command::NodeStarted(started)).await?;
         let recorded = self.view().configuration().capacities().of(OWN);
         match state_bytes.filter(|bytes| Some(*bytes) != recorded) {

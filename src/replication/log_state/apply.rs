@@ -15,8 +15,6 @@ use quorate_domain::command::entry::{Payload, Proposal};
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::NodeId;
 use quorate_domain::machine::{Answered, Machine};
-use quorate_domain::node::feature_level::FeatureLevel;
-use quorate_domain::node::members::MemberRole;
 use quorate_domain::outcome::Outcome;
 use quorate_runtime::supervisor::{Exit, ExitCode, offload_polls};
 
@@ -181,15 +179,12 @@ fn apply_commands(
     })
 }
 
-/// The member that a command removes without an operator's request. Below [`FeatureLevel::VIEWS`] the command does
-/// not say who asked, and every removal counts as an operator's.
+/// The member that a command removes without an operator's request.
 fn unasked_removal(machine: &Machine, proposal: &Proposal) -> Option<NodeId> {
     let Ok(Command::SetMemberRole(change)) = Command::decode(proposal.command.clone()) else {
         return None;
     };
-    let names_operators = machine.configuration().feature_level() >= FeatureLevel::VIEWS;
-    let is_asked = change.asked_by.is_some() || !names_operators;
-    (!is_asked && change.role == Some(MemberRole::Leaving)).then_some(change.node)
+    change.is_unasked_removal(machine.configuration().rules()).then_some(change.node)
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {

@@ -31,7 +31,7 @@ impl Core {
         }
         let moved = async {
             // A member that does not answer leaves time for the transfer to another.
-            let successor = self.successor(STATE_PATIENCE.min(patience / 2)).await?;
+            let (_, successor) = self.successor(STATE_PATIENCE.min(patience / 2)).await?;
             self.raft.trigger().transfer_leader(successor).await.ok()?;
             while self.is_leader() {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -39,6 +39,13 @@ impl Core {
             Some(())
         };
         matches!(tokio::time::timeout(patience, moved).await, Ok(Some(())))
+    }
+
+    /// Transfers the leadership if another voter serves.
+    pub(crate) async fn yield_to_serving_voter(&self, patience: Duration) {
+        if let Some((true, _)) = self.successor(STATE_PATIENCE).await {
+            self.transfer_leadership(patience).await;
+        }
     }
 
     /// See [`Replication::hand_over`](crate::Replication::hand_over).
@@ -103,8 +110,8 @@ impl Core {
     }
 
     /// The connected member with the longest log, preferably one that serves: a member whose state
-    /// is wrong would transfer leadership again.
-    async fn successor(&self, patience: Duration) -> Option<u64> {
+    /// is wrong would transfer leadership again. The flag says whether it serves.
+    async fn successor(&self, patience: Duration) -> Option<(bool, u64)> {
         let matched: Vec<(u64, Option<u64>)> = {
             let roster = self.peers.roster();
             let voters = roster.members.iter().filter(|member| member.role == MemberRole::Voter);
@@ -124,6 +131,6 @@ impl Core {
             let report = peer_rpc::report(&self.peers, id, patience).await;
             (report.is_ok_and(|report| report.state == NodeState::Ready), log, id)
         });
-        join_all(judged).await.into_iter().max().map(|(_, _, id)| id)
+        join_all(judged).await.into_iter().max().map(|(serves, _, id)| (serves, id))
     }
 }

@@ -232,23 +232,14 @@ pub(crate) async fn report(
     take_report(answer).map_err(|_| PeerFault::Closed)
 }
 
-/// Requests a member's fitness. An older version does not know the request, and its report is used instead. That shows a
-/// full disk as the state `read-only`, and a follower's stalled flush as `inquorate`.
+/// Requests a member's fitness.
 pub(crate) async fn fitness(
     peers: &Peers,
     member: u64,
     patience: Duration,
 ) -> Result<Fitness, PeerFault> {
-    match peers.call(member, Lane::Ask, Bytes::from_static(&[FITNESS]), patience).await {
-        Ok(answer) => take_fitness(answer).ok_or(PeerFault::Closed),
-        Err(PeerFault::Closed) => report(peers, member, patience).await.map(|report| Fitness {
-            state: report.state,
-            can_flush: true,
-            committed: report.committed_index,
-            applied: report.applied_index,
-        }),
-        Err(fault) => Err(fault),
-    }
+    let answer = peers.call(member, Lane::Ask, Bytes::from_static(&[FITNESS]), patience).await?;
+    take_fitness(answer).ok_or(PeerFault::Closed)
 }
 
 /// Requests a member's state hash after `entry`.

@@ -51,6 +51,15 @@ impl LogTime {
         Some(clock.stamp(self.quorum.quorate(self.clock.now())))
     }
 
+    /// The log time at which this term began, from which the clock then continues; `None` while this node does not lead.
+    pub(crate) fn paused_ms(&self) -> Option<u64> {
+        let mut current = self.lock();
+        let leads = current.leads;
+        let (_, clock) = current.clock.as_mut().filter(|_| leads)?;
+        clock.begun = self.quorum.quorate(self.clock.now());
+        Some(clock.base_ms)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Term> {
         self.term.lock()
     }

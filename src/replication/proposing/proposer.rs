@@ -39,6 +39,7 @@ use quorate_domain::command::entry::{ORIGIN_BYTES, Payload, PayloadError, Propos
 use quorate_domain::command::entry::{put_proposal, take_proposal};
 use quorate_domain::id::{NodeId, SessionId};
 use quorate_domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::name::NodeName;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::StopSignal;
@@ -197,7 +198,7 @@ impl Proposer {
         let mut quorum = self.quorum.subscribe();
         let mut in_flight = FuturesUnordered::new();
         let mut window = Window::new(self.clock.now());
-        let mut batch = Batch::default();
+        let (mut batch, mut is_served) = (Batch::default(), false);
         loop {
             let mut has_room = false;
             while quorum.borrow().is_quorate() {
@@ -212,7 +213,13 @@ impl Proposer {
                     break;
                 }
                 let flight = window.proposed(room, &batch, now);
-                let Some(log_time_ms) = self.log_time.now_ms() else { return };
+                // Clients cannot keep anything from expiring while the cluster waits for its feature level.
+                is_served = is_served
+                    || self.applied.lock().machine.configuration().feature_level()
+                        >= FeatureLevel::SERVED;
+                let log_time_ms =
+                    if is_served { self.log_time.now_ms() } else { self.log_time.paused_ms() };
+                let Some(log_time_ms) = log_time_ms else { return };
                 let wall_time_ms = self.clock.wall_ms();
                 let payload = Payload { log_time_ms, wall_time_ms, proposals: batch.proposals };
                 let bytes = payload.encode();

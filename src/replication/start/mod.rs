@@ -172,7 +172,7 @@ impl Replication {
         let (opened, preloaded) = Box::pin(join(opening, loading)).await;
         let (mut store, damage) = opened?;
         let mut hello = first_hello(&name, &directory, store.as_ref(), formation, &switches);
-        (hello.version_min, hello.version_max) = peer.versions;
+        hello.feature_level = Some(feature_level.0);
         hello.switches_change = change.as_ref().map(|_| SwitchesChange::Checking);
         hello.upstream.clone_from(&peer.upstream);
         let returning = roster_to_return_to(&directory, &peer, &known);

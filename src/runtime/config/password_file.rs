@@ -42,7 +42,7 @@ mod tests {
         }
         for (text, words) in [
             ("", "is empty"),
-            ("g\0e\0", "save the file as UTF-8"),
+            ("g\0e\0", "cannot read"),
             ("\n", "is empty"),
             ("geheim\n\n", "has several lines"),
             ("geheim\n# since November\n", "has several lines"),

@@ -87,6 +87,9 @@ pub(super) fn within<T: SettingValue + PartialOrd>(
             "mqtt.publish_rate_max" | "limits.publish_rate_max" => {
                 "set it within this range, or remove it for no limit"
             }
+            "cluster.feature_level" if value < least => {
+                "remove it, because this version serves no lower level; for a rolling upgrade, first let the level rise to 8 under version 0.1.2"
+            }
             _ => "set it within this range",
         },
     })

@@ -91,7 +91,7 @@ events! {
     PASSWORD_SOCKET_FAILED = "Q-029";
     /// Trace spans were dropped.
     #[remedy = "If the line has an `error` field, check the OpenTelemetry collector that the setting `telemetry.otlp` \
-        points to. Otherwise, the node is producing more spans than it can export, so [trace](docs/operate/traces.md) \
+        points to. Otherwise, the node is producing more spans than it can export, so [trace](docs/operate/observability.md#traces) \
         fewer commands."]
     SPANS_LOST = "Q-040";
 
@@ -120,7 +120,7 @@ events! {
     /// The index of the log was damaged or missing and is being rebuilt.
     #[remedy = "Check the disk if the line appears repeatedly. The node serves clients while it rebuilds the index, \
         which it uses to look up topic history. The same code also reports a rebuild of the \
-        [outline](docs/reference/readers.md#past-events), the files used to replay past events. If the line mentions \
+        [outline](docs/internals/readers.md#past-events), the files used to replay past events. If the line mentions \
         the outline, the node serves no clients until the rebuild has finished."]
     INDEX_REBUILT = "Q-106";
     /// A snapshot was written.
@@ -148,7 +148,7 @@ events! {
     /// The index of the log cannot be read or written.
     #[remedy = "Fix the cause that the error reports. No data is lost, but topic history is unavailable until the \
         index works again. The same code also reports problems with the \
-        [outline](docs/reference/readers.md#past-events), the files used to replay past events. If the line mentions \
+        [outline](docs/internals/readers.md#past-events), the files used to replay past events. If the line mentions \
         the outline, the only effect is that a replay needs more memory."]
     INDEX_TROUBLE = "Q-113";
     /// Damaged or missing log entries were restored from a peer.
@@ -371,12 +371,12 @@ events! {
     /// The node has disconnected TCP clients to stay within its memory. The field `largest` names the principal that held the most,
     /// or an address whose clients had not logged in. The line appears at most every 10 s.
     #[remedy = "Add memory, spread large uploads over time, or limit that user's connections. See \
-        [Socket buffers](../operate/sizing.md#socket-buffers)."]
+        [Socket buffers](../internals/overload.md#socket-buffers)."]
     SOCKETS_FULL = "Q-316";
     /// The node has disconnected stalled or slow clients, because others needed their memory for large messages. The field `principal`
     /// names the latest of them. The line appears at most every 10 s.
     #[remedy = "Add memory, or send smaller messages over slow links. See \
-        [Connections and large messages](../operate/sizing.md#connections-and-large-messages)."]
+        [Connections and large messages](../internals/overload.md#connections-and-large-messages)."]
     SLOW_TRANSFERS = "Q-317";
 
     /// The client port is open.
@@ -423,7 +423,7 @@ events! {
     WEBSOCKET_REFUSED = "Q-416";
     /// A path in a security script looks like a wildcard. The node found this while applying or checking the script.
     #[remedy = "The rule applies only to its literal path, so topics that it was meant to protect may still be \
-        accessible. See [Paths have no wildcards](docs/reference/permissions.md#paths-have-no-wildcards)."]
+        accessible. See [Paths have no wildcards](docs/reference/rules.md#paths-have-no-wildcards)."]
     RULE_LOOKS_LIKE_WILDCARD = "Q-418";
     /// The topics of a remote server have been copied and are being kept up to date.
     #[remedy = "Nothing."]
@@ -439,7 +439,7 @@ events! {
     /// A permission template gives users their own branches, but every principal can read these branches. The node found this while applying or checking a security script.
     #[remedy = "If the branches should be private, isolate the path above them, so that they no longer inherit \
         permissions from higher up in the topic tree. For example, add `isolate path \"users\"` for the template \
-        `users/{$Subject}`. See [Permission templates](docs/reference/templates.md)."]
+        `users/{$Subject}`. See [Permission templates](docs/reference/rules.md#permission-templates)."]
     TEMPLATE_IS_READABLE = "Q-423";
     /// The keys of a token issuer have changed, or were read again after a failure.
     #[remedy = "Nothing."]
@@ -450,12 +450,12 @@ events! {
     ISSUER_KEYS_UNREADABLE = "Q-425";
     /// A TCP connection was refused because its PROXY header is missing, malformed or not allowed.
     #[remedy = "The field `remote` is the sender's address, and `reason` names the cause. In `client.proxy_protocol`, \
-        list every [load balancer](docs/operate/proxies.md#behind-a-load-balancer) that sends the header, and no other \
+        list every [load balancer](docs/operate/web-port.md#behind-a-load-balancer) that sends the header, and no other \
         address."]
     PROXY_HEADER_REFUSED = "Q-428";
     /// A request from a trusted reverse proxy does not include the client's address.
     #[remedy = "The field `header` names the missing HTTP header. Configure the \
-        [proxy](docs/operate/proxies.md#behind-a-load-balancer) to send it. Until then, the node sees only the proxy's \
+        [proxy](docs/operate/web-port.md#behind-a-load-balancer) to send it. Until then, the node sees only the proxy's \
         address, and applies no per-address limits. The proxy's own health checks can also cause this line, because \
         they carry no client address. Point them at the monitoring port, `http.listen`."]
     CLIENT_NOT_FORWARDED = "Q-429";

@@ -33,10 +33,7 @@ pub(super) fn credentials_of(
             let read = of_authorization(value);
             read.map(Some).ok_or_else(|| Problem::from(OpenRefused::bad_credentials(text)))
         }
-        None => {
-            let token = cookie.tokens(headers).next();
-            Ok(token.map(|token| Credentials::Token(token.text.to_owned())))
-        }
+        None => Ok(cookie.token(headers).map(|token| Credentials::Token(token.to_owned()))),
     }
 }
 

@@ -14,7 +14,6 @@ use crate::credentials::tickets::{Content, Holders, Name, Use, Used};
 use crate::pool::Account;
 use crate::problem::Problem;
 use quorate_domain::id::NodeId;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::members::MemberRole;
 
 /// Issues a ticket. This node holds it alone if the voters cannot.
@@ -29,9 +28,7 @@ pub(crate) async fn issue(
 ) -> Result<String, Problem> {
     let replication = &web.gateway.replication;
     let voters = voters(web);
-    let can_share = replication.shared_view().configuration().feature_level()
-        >= FeatureLevel::PROVIDERS
-        && replication.quorum().borrow().is_quorate();
+    let can_share = replication.quorum().borrow().is_quorate();
     if can_share && let Ok(count) = u8::try_from(voters.len()) {
         let (ticket, copy) =
             web.tickets.draw_for(Holders::Voters(count), content, principal, account)?;

@@ -24,7 +24,6 @@ use quorate_domain::command::authorize::authorize;
 use quorate_domain::command::{Command, OpenTopic, RequestKey};
 use quorate_domain::id::{Index, SessionId};
 use quorate_domain::limits::Limit;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::record::Topic;
@@ -221,8 +220,7 @@ impl Requester {
         let view = self.context.gateway.replication.view();
         let session =
             self.caller.admitted.get().and_then(|admitted| view.session(admitted.session));
-        view.configuration().feature_level() >= FeatureLevel::IDEMPOTENCY
-            && session.is_none_or(|session| !session.principal().is_empty())
+        session.is_none_or(|session| !session.principal().is_empty())
     }
 
     /// The digests of an idempotency key of the requester's principal.

@@ -9,7 +9,7 @@ use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{AppendHeaders, IntoResponse, Response};
+use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -23,7 +23,6 @@ use crate::pool::Upload;
 use crate::problem::Problem;
 use crate::rest::{json, whole};
 use quorate_domain::id::{Index, SessionId};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::Safeguard;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::security::script::Statement;
@@ -37,7 +36,7 @@ use quorate_gateway::session::open::ClientAddress;
 use quorate_gateway::session::request::reads::{self, Reader};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
-use quorate_protocol::read::security::{SecurityChange, TokenRequest};
+use quorate_protocol::read::security::SecurityChange;
 use quorate_protocol::read::{Answer, Level, Query, Read};
 use quorate_runtime::clock::milliseconds;
 use quorate_runtime::telemetry::metrics;
@@ -173,8 +172,6 @@ pub(super) async fn log_in(
     if is_external && let Credentials::Password { password: token, .. } = &credentials {
         return keep_web_token(&context, &shown, token);
     }
-    // The token would outlive a password that is revoked while it is checked.
-    let seen = Some(shown.seen);
     if !is_known(gateway.replication.view().configuration().security().store(), &shown) {
         let text = "this client was authenticated by an authentication handler, but cookies are issued only to the \
              cluster's own principals";
@@ -183,16 +180,7 @@ pub(super) async fn log_in(
     let principal = shown.principal;
     let valid_ms = milliseconds(LOG_IN_TIME);
     let made = reads::console_login::log_in(gateway, &client, &principal, shown.seen, valid_ms);
-    let token = match made.await? {
-        Some(token) => token,
-        None => {
-            let query = Query::AddToken(TokenRequest { principal: principal.clone(), valid_ms });
-            match change(&context, client, &principal, seen, query).await? {
-                Answer::Token { token, .. } => token,
-                _ => return Err(Problem::of(ErrorCode::Internal)),
-            }
-        }
-    };
+    let token = made.await?;
     Ok(logged_in(&context, &principal, &token, valid_ms))
 }
 
@@ -229,45 +217,47 @@ fn is_known(store: &SecurityStore, shown: &Authenticated) -> bool {
     shown.properties.is_empty() && shown.roles == store.roles_of(&shown.principal)
 }
 
-/// Deletes the cookie of the console, also one that an earlier version has set, and the token in it.
+/// Deletes the cookie of the console, and the token in it.
 pub(super) async fn log_out(
     State(context): State<Arc<WebContext>>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let cookie = context.log_in_cookie();
-    let mut deleted = vec![cookie.delete()];
-    for token in cookie.tokens(&headers) {
-        let hash = Secret::read(token.text).map(|it| hexadecimal(&it.hash()));
-        let Some(hash) = hash else { continue };
-        let owner = || {
-            let view = context.gateway.replication.view();
-            view.configuration().security().store().token(&hash).map(|it| it.principal.clone())
-        };
-        if owner().is_none() {
-            // Another node may have made it a moment ago. The browser deletes the cookie in any case.
-            let _unconfirmed = Box::pin(catch_up(&context.gateway)).await;
-        }
-        // It may be that of another cluster.
-        let Some(principal) = owner() else { continue };
-        deleted.extend(cookie.delete_former(token));
-        if reads::console_login::log_out(&context.gateway, &hash).await? {
-            continue;
-        }
-        let script = Statement::RemoveToken(hash).to_string();
-        let (replaces, expected, check) = (false, None, false);
-        let query = Query::ChangeSecurity(SecurityChange {
-            id: 0,
-            script,
-            replaces,
-            expected,
-            check,
-            warns: None,
-        });
-        change(&context, context.client(remote), &principal, None, query).await?;
+    if let Some(secret) = cookie.token(&headers).and_then(Secret::read) {
+        remove_token(&context, remote, hexadecimal(&secret.hash())).await?;
     }
-    let deleted = deleted.into_iter().map(|line| (header::SET_COOKIE, line));
-    Ok((StatusCode::NO_CONTENT, AppendHeaders(deleted)).into_response())
+    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie.delete())]).into_response())
+}
+
+async fn remove_token(
+    context: &Arc<WebContext>,
+    remote: SocketAddr,
+    hash: String,
+) -> Result<(), Problem> {
+    let owner = || {
+        let view = context.gateway.replication.view();
+        view.configuration().security().store().token(&hash).map(|it| it.principal.clone())
+    };
+    if owner().is_none() {
+        // Another node may have made it a moment ago. The browser deletes the cookie in any case.
+        let _unconfirmed = Box::pin(catch_up(&context.gateway)).await;
+    }
+    let Some(principal) = owner() else { return Ok(()) };
+    if reads::console_login::log_out(&context.gateway, &hash).await? {
+        return Ok(());
+    }
+    let script = Statement::RemoveToken(hash).to_string();
+    let (replaces, expected, check) = (false, None, false);
+    let query = Query::ChangeSecurity(SecurityChange {
+        id: 0,
+        script,
+        replaces,
+        expected,
+        check,
+        warns: None,
+    });
+    change(context, context.client(remote), &principal, None, query).await.map(drop)
 }
 
 /// Checks credentials, and whether their principal may take one more of these. The request is dropped when its client
@@ -307,10 +297,6 @@ async fn change(
     query: Query,
 ) -> Result<Answer, Problem> {
     let gateway = &context.gateway;
-    if gateway.replication.view().configuration().feature_level() < FeatureLevel::SECURITY {
-        let text = "every node of the cluster must be upgraded first";
-        return Err(Problem::new(ErrorCode::FeatureLevel, text));
-    }
     let reader = Reader {
         session: SessionId::CLUSTER,
         rights: Arc::new(Rights::all()),

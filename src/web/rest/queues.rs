@@ -21,7 +21,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::queues::WireJob;
 use quorate_protocol::server_message::Reply;
-use quorate_runtime::config::{parse_duration, text_file};
+use quorate_runtime::config::parse_duration;
 
 const BODY_BYTES_MAX: usize = 256 * 1024;
 /// Many proxies end a silent request after a minute.
@@ -170,9 +170,9 @@ async fn read(
             format!("the body can have at most {BODY_BYTES_MAX} bytes"),
         )
     };
-    match text_file::decode(body.ok_or_else(too_large)?.into()).map_err(invalid)?.trim() {
-        "" => Ok(Asked::default()),
-        text if text.starts_with('{') => serde_json::from_str(text).map_err(invalid),
+    match body.ok_or_else(too_large)?.trim_ascii() {
+        [] => Ok(Asked::default()),
+        json @ [b'{', ..] => serde_json::from_slice(json).map_err(invalid),
         _ => Err(invalid(r#"expected a JSON object such as {"max":10,"wait":"20s"}"#)),
     }
 }

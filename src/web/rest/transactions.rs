@@ -21,7 +21,6 @@ use quorate_domain::limits::Limit;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::json::{DocumentError, TransactionDocument};
-use quorate_runtime::config::text_file;
 
 /// Applies the transaction in the body.
 pub(super) async fn apply(
@@ -61,9 +60,13 @@ pub(super) async fn apply(
 
 /// Parses the body, and gives its values the types of their topics.
 async fn command_of(requester: &mut Requester, body: Bytes) -> Result<ClientCommand, Problem> {
-    let text = text_file::decode(body.into())
-        .map_err(|error| Problem::new(ErrorCode::InvalidTransaction, error))?;
-    let document = TransactionDocument::parse(&text).map_err(refused)?;
+    let text = str::from_utf8(&body).map_err(|error| {
+        Problem::new(
+            ErrorCode::InvalidTransaction,
+            format!("the body must be JSON in UTF-8: {error}"),
+        )
+    })?;
+    let document = TransactionDocument::parse(text).map_err(refused)?;
     let has_unknown_type = document.untyped_paths().any(|path| requester.type_at(path).is_none());
     if has_unknown_type {
         // The topic may just have been added through another node.

@@ -50,7 +50,8 @@ fn a_disk_that_lies_about_flushes_is_detected() {
     let lied_to = |seed: u64| {
         let disk = SimulatedDisk::new();
         disk.lie_about_flushes();
-        std::panic::catch_unwind(|| log_operations_on(disk, &random_bytes(seed, 800))).is_err()
+        let run = || log_operations_on(disk, &random_bytes(seed, 800));
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).is_err()
     };
     assert!((0..10).filter(|seed| lied_to(*seed)).count() >= 9);
 }

@@ -14,7 +14,7 @@ and `QuotaExceeded` (324) for `branch_quota`.
 Reads and HTTP requests get `TooManyRequests` (106), and can be repeated later. The exceptions are `http_sessions` (508),
 and `logins`, `password_checks`, `http_uploads`, `http_small_uploads` and `http_value_bytes`, which give the retryable
 `Overloaded` (502) after a wait. MQTT 5 clients get the reason 0x97 (Quota exceeded). The limits `buffer_bytes` and
-[`socket_bytes`](../operate/sizing.md#socket-buffers) disconnect clients with `Overloaded`, which is 0x89 in MQTT 5.
+[`socket_bytes`](../internals/overload.md#socket-buffers) disconnect clients with `Overloaded`, which is 0x89 in MQTT 5.
 
 A *shared* limit has a [reserve for small users, backends and administrators](../secure/fair-shares.md).
 [Limits](limits.md) lists the sizes of values and selectors, and the other limits that have separate error codes.";

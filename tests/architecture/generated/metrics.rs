@@ -7,7 +7,7 @@ use super::{check, markdown, table};
 const INTRODUCTION: &str = "# Metrics
 
 Every node serves these metrics to [Prometheus](../monitoring.md#prometheus-and-grafana). `quorate metrics` shows the metrics
-of all nodes side by side, including the counts of [metric collectors](../operate/collectors.md). Use `--json` in scripts.
+of all nodes side by side, including the counts of [metric collectors](../operate/observability.md#metric-collectors). Use `--json` in scripts.
 `--filter` takes a regular expression that must match the whole metric name, such as `quorate_collector_.*`.
 
 The command works without a quorum. If a node does not respond within 2 seconds, the command reports `MemberUnreachable`

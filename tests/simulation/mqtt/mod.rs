@@ -107,8 +107,7 @@ fn run(seed: u64, fault: Option<PlantedFault>) -> Journal {
     plant(fault);
     let usual = shape_of(seed);
     let small_retention = usual.small_retention || !seed.is_multiple_of(2);
-    // MQTT needs the newest feature level.
-    turn(seed, Shape { older_level: None, small_retention, ..usual }, live)
+    turn(seed, Shape { small_retention, ..usual }, live)
 }
 
 #[test]

@@ -191,13 +191,9 @@ pub(crate) fn history_of(seed: u64) -> History {
     turn(seed, shape_of(seed), living)
 }
 
-/// The feature level of the older version with which the founders of a seed's run begin: the oldest one, or the first release.
+/// The level to which the founders of a seed's run are pinned at first: that of the last release.
 fn older_level(seed: u64) -> Option<FeatureLevel> {
-    match seed % 9 {
-        1 => Some(FeatureLevel::OLDEST),
-        5 => Some(FeatureLevel::VIEWS),
-        _ => None,
-    }
+    matches!(seed % 9, 1 | 5).then_some(FeatureLevel::SERVED)
 }
 
 /// What the clients of a run do beside the usual.
@@ -215,10 +211,9 @@ struct Extras {
 
 impl Extras {
     /// Requests, views and time series in about every fourth run each, independent of everything else that the seed decides.
-    /// Not where some nodes are of a version that does not have them. Seed 2 has all three. Devices in about every sixth run.
+    /// Seed 2 has all three. Devices in about every sixth run.
     fn of(seed: u64) -> Self {
-        let knows_them = older_level(seed).is_none_or(|level| level >= FeatureLevel::VIEWS);
-        let has = |of: u64| knows_them && seed % of % 4 == 2;
+        let has = |of: u64| seed % of % 4 == 2;
         Self {
             locks: seed.is_multiple_of(2),
             control: seed.is_multiple_of(3),
@@ -226,7 +221,7 @@ impl Extras {
             requests: has(11),
             views: has(13),
             series: has(17),
-            devices: older_level(seed).is_none() && seed % 23 % 4 == 3,
+            devices: seed % 23 % 4 == 3,
         }
     }
 }

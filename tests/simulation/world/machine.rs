@@ -18,7 +18,6 @@ use quorate::domain::topic::replicated::ReplicatedTopics;
 use quorate::gateway::Gateway;
 use quorate::node::{Environment, Network, Node as QuorateNode, SimulatedNode};
 use quorate::peer::{Authority, Identity};
-use quorate::protocol::peer_message::PEER_VERSIONS;
 use quorate::replication::{BootstrapSettings, Replication};
 use quorate::simulated_host::Host;
 use quorate::supervisor::{Exit, ExitCode, Supervisor};
@@ -529,10 +528,6 @@ impl Machine {
                 anonymous: true,
             },
             request_entries: plan.request_entries,
-            peer_versions: match self.older_level(plan) {
-                Some(_) => (PEER_VERSIONS.0, PEER_VERSIONS.0),
-                None => PEER_VERSIONS,
-            },
             are_deadlines_short: plan.are_deadlines_short,
             replication,
         };

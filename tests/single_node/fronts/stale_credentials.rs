@@ -12,10 +12,11 @@ const CLIENTS: usize = 16;
 /// Shows something that was valid once. The node refuses it.
 async fn show_stale(node: &Node, web: Web, kind: &str) {
     let stale = "0".repeat(64);
+    let cookie = format!("Cookie: quorate-{}={stale}", node.replication.member().cluster);
     let (request, header) = match kind {
         "bearer" => ("GET /v1/topics/a".to_owned(), format!("Authorization: Bearer {stale}")),
-        "cookie" => ("GET /v1/topics/a".to_owned(), format!("Cookie: quorate={stale}")),
-        "drawing a ticket" => ("POST /v1/tickets".to_owned(), format!("Cookie: quorate={stale}")),
+        "cookie" => ("GET /v1/topics/a".to_owned(), cookie),
+        "drawing a ticket" => ("POST /v1/tickets".to_owned(), cookie),
         "events" => {
             ("GET /v1/events?select=a".to_owned(), format!("Authorization: Bearer {stale}"))
         }

@@ -173,7 +173,7 @@ async fn a_branch_mapping_is_filled_only_on_request_and_only_from_credentials() 
 fn lists_need_their_own_placeholder_and_templates_with_it_are_limited() {
     let defaults = SecurityStore::defaults();
     let script = Script::parse(TEMPLATE).unwrap();
-    assert_eq!(script.statements[0].statement.feature_level(), FeatureLevel::MEMBERSHIP);
+    assert_eq!(script.statements[0].statement.feature_level(), FeatureLevel(8));
     let plain = Script::parse(&TEMPLATE.replace("$Each ", "")).unwrap();
     let store = defaults.changed(&plain, "").unwrap();
     assert!(!store.rights_of(Identity::of(&member(&["red"]))).may(ReadTopic, "rooms/red"));

@@ -114,7 +114,7 @@ pub(super) fn add_web(node: &NodePlace) -> anyhow::Result<()> {
 
 /// Whether the node's file has this setting. The node itself reports a file that cannot be read.
 pub(super) fn has_setting(node: &NodePlace, section: &str, key: &str) -> bool {
-    let text = read_text(node.configuration()).unwrap_or_default();
+    let text = read_text(&node.configuration()).unwrap_or_default();
     let table = toml::from_str::<toml::Table>(&text).unwrap_or_default();
     table.get(section).and_then(|section| section.get(key)).is_some()
 }

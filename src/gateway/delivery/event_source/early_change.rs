@@ -15,7 +15,6 @@ use crate::delivery::journal_cursor::Progress;
 use crate::delivery::journal_cursor::interest_at::interest_at;
 use crate::delivery::journal_cursor::vanished::{Reach, Vanished};
 use quorate_domain::effect::{Effect, Event};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_protocol::handshake::ResetReason;
 
 /// What an event means for the interest at the cursor.
@@ -91,12 +90,10 @@ impl EventSource {
         }
         let found = interest_at(&self.context, self.outbox.session(), event, current).await;
         let may_lack_values = self.cursor.revocation.is_withholding() && !is_stateless;
-        let has_rules = self.context.replication.shared_view().configuration().feature_level()
-            >= FeatureLevel::SECURITY;
         match found {
             Some(found) if found == *current => Verdict::Unchanged,
             Some(found) if !may_lack_values => Verdict::Changed(found),
-            _ if is_stateless || !has_rules => Verdict::LeftToQueue,
+            _ if is_stateless => Verdict::LeftToQueue,
             _ => Verdict::Unknown,
         }
     }

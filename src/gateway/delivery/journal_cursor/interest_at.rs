@@ -7,7 +7,6 @@ use crate::delivery::interest::Interest;
 use crate::session::resume::past_rules::PastRules;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Index, Position, SessionId};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::identity::Identity;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::selector::{ScopeChange, Selection, Selections};
@@ -35,9 +34,6 @@ pub(crate) async fn interest_at(
     let index = event.position.index;
     let view = context.replication.shared_view();
     let record = view.session(session)?;
-    if view.configuration().feature_level() < FeatureLevel::SECURITY {
-        return None;
-    }
     let (newest, selections) = (Arc::clone(record.profile()), record.selected().selections);
     let trees = Some(view.configuration().trees()).filter(|it| it.version() > 0).cloned();
     let newest_tree = context.registry.tree_of(&view, record);

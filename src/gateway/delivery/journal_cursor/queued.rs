@@ -8,7 +8,6 @@ use crate::delivery::item::Item;
 use crate::delivery::write_buffer::WriteBuffer;
 use quorate_domain::id::{Position, SessionId, TopicId};
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::messaging::queue::QueuedMessage;
 use quorate_replication::Replication;
@@ -40,16 +39,14 @@ pub fn item_of(message: &QueuedMessage) -> Item<'_> {
 /// messages that sessions wait for may have been purged at an earlier feature level.
 #[must_use]
 pub fn is_about_to_begin(view: &Machine) -> bool {
-    view.configuration().feature_level() >= FeatureLevel::BUDGETS
-        && view.sessions().queue().until() == Position::START
+    view.sessions().queue().until() == Position::START
 }
 
 /// Whether the queue has the messages after a position, or may get them. That is no promise to a client while the queue
 /// [`is_about_to_begin`].
 #[must_use]
 pub fn is_queued(view: &Machine, after: Position) -> bool {
-    view.configuration().feature_level() >= FeatureLevel::BUDGETS
-        && view.sessions().queue().after() <= after
+    view.sessions().queue().after() <= after
 }
 
 /// The position from which this node can read the log, if the events after `gone` are gone. Its memory begins after the entry

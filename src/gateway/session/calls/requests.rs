@@ -16,7 +16,6 @@ use quorate_domain::id::SessionId;
 use quorate_domain::limits::Limit;
 use quorate_domain::limits::RECIPIENTS_MAX;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::authorizer::Denied;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::session::filter::{FilteredSession, SessionFilter};
@@ -49,13 +48,7 @@ pub(super) fn check(
     view.session(sender).ok_or_else(has_ended)?;
     check_sender(known, view, sender, permission_for(asked), &asked.path)
         .map_err(|missing| denied(&missing))?;
-    check_form(asked)?;
-    if view.configuration().feature_level() < FeatureLevel::VIEWS {
-        // The session may be connected to a node that cannot pass it on.
-        let text = "upgrade every node of the cluster to use this feature";
-        return Err(refused(ErrorCode::FeatureLevel, text, None));
-    }
-    Ok(())
+    check_form(asked)
 }
 
 /// The permission that the sender of a request needs at its path.

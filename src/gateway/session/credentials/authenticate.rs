@@ -16,7 +16,6 @@ use crate::session::credentials::{attempt, barrier, control_handler};
 use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, OpenRefused};
 use quorate_domain::limits::ROLES_MAX;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::logins::Logins;
 use quorate_domain::security::store::{Issuer, SYSTEM_HANDLER, SecurityStore};
 use quorate_domain::session::filter::{Filtered, roles_property};
@@ -68,7 +67,6 @@ pub(super) struct Rules {
     pub(super) served: Vec<String>,
     /// The time by which credentials expire, in milliseconds since 1970.
     now_ms: u64,
-    level: FeatureLevel,
 }
 
 /// What a client has sent.
@@ -219,14 +217,7 @@ impl Rules {
         // Log time does not advance while the whole cluster is down, and credentials are valid by the calendar.
         let now_ms = view.wall_time_ms().max(context.clock.wall_ms());
         let logins = view.configuration().logins().clone();
-        Self {
-            store,
-            logins,
-            seen: view.applied(),
-            served,
-            now_ms,
-            level: view.configuration().feature_level(),
-        }
+        Self { store, logins, seen: view.applied(), served, now_ms }
     }
 
     /// Whether credentials that the `former` rules have denied are worth a second check. For a password that takes
@@ -360,16 +351,9 @@ impl Rules {
         };
         let mut identity =
             token.identity(&self.store, (name, issuer), self.now_ms).map_err(denial)?;
-        if self.level >= FeatureLevel::PROVIDERS {
-            identity.properties.insert(SIGNING_KEY.to_owned(), key);
-            if self
-                .store
-                .list_properties()
-                .iter()
-                .any(|list| identity.properties.contains_key(*list))
-            {
-                identity.properties.insert(TOKEN_DIGEST.to_owned(), token.digest());
-            }
+        identity.properties.insert(SIGNING_KEY.to_owned(), key);
+        if self.store.list_properties().iter().any(|list| identity.properties.contains_key(*list)) {
+            identity.properties.insert(TOKEN_DIGEST.to_owned(), token.digest());
         }
         self.vouched_for(Shown::Token, identity)
     }

@@ -86,7 +86,7 @@ mod tests {
             assert!(passed.lock().last() >= Some(&arrived), "the barrier is too old");
         };
         join_all((0..1_000).map(attempt)).await;
-        passed.into_inner().unwrap().len()
+        passed.into_inner().len()
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,6 @@ use crate::context::GatewayContext;
 use crate::session::calls::pending::Asker;
 use quorate_domain::id::{Index, NodeId, SessionId};
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::GlobalPermission;
 use quorate_domain::session::locks::{AUTHENTICATOR, Lock};
 use quorate_domain::session::state::SessionState;
@@ -40,15 +39,6 @@ struct Holder {
     incarnation: u64,
     /// Since when, see [`Lock::sequence`].
     sequence: Index,
-}
-
-/// How a session serves as a handler.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Service {
-    Serves,
-    /// It is an instance, and some members may not know instances.
-    NeedsUpgrade,
-    DoesNotServe,
 }
 
 /// Has a handler decide. One that no connected session serves as abstains at once; if the session that does is lost, the
@@ -94,21 +84,11 @@ pub(super) fn is_served(context: &GatewayContext, handler: &str) -> bool {
 }
 
 /// Whether this session serves as this handler.
-pub(crate) fn service_of(view: &Machine, session: SessionId, handler: &str) -> Service {
+pub(crate) fn serves_as(view: &Machine, session: SessionId, handler: &str) -> bool {
     let locks = view.sessions().locks();
     let holds = |name: &str| locks.get(name).is_some_and(|lock| lock.holder.session == session);
-    if holds(&[AUTHENTICATOR, handler].concat()) {
-        return Service::Serves;
-    }
-    if !locks.of_session(session).any(|name| is_instance(view, name, handler) && holds(name)) {
-        return Service::DoesNotServe;
-    }
-    if knows_instances(view) { Service::Serves } else { Service::NeedsUpgrade }
-}
-
-/// A member of an older version would take a handler that has only instances for one that abstains.
-fn knows_instances(view: &Machine) -> bool {
-    view.configuration().feature_level() >= FeatureLevel::BUDGETS
+    holds(&[AUTHENTICATOR, handler].concat())
+        || locks.of_session(session).any(|name| is_instance(view, name, handler) && holds(name))
 }
 
 /// Whether a lock makes its holder an instance of this handler. The name of another handler may have the same form.
@@ -137,12 +117,10 @@ fn holders(context: &GatewayContext, handler: &str, is_for_token: bool) -> Vec<H
     if !is_for_token {
         found.extend(locks.get(&[AUTHENTICATOR, handler].concat()).and_then(holder_of));
     }
-    if knows_instances(&view) {
-        let prefix = format!("{AUTHENTICATOR}{handler}{INSTANCE}");
-        let named = locks.after(Some(&prefix)).take_while(|(name, _)| name.starts_with(&prefix));
-        let instances = named.filter(|(name, _)| is_instance(&view, name, handler));
-        found.extend(instances.filter_map(|(_, lock)| holder_of(lock)).take(HANDLER_INSTANCES_MAX));
-    }
+    let prefix = format!("{AUTHENTICATOR}{handler}{INSTANCE}");
+    let named = locks.after(Some(&prefix)).take_while(|(name, _)| name.starts_with(&prefix));
+    let instances = named.filter(|(name, _)| is_instance(&view, name, handler));
+    found.extend(instances.filter_map(|(_, lock)| holder_of(lock)).take(HANDLER_INSTANCES_MAX));
     found
 }
 

@@ -11,7 +11,6 @@ use tokio::time::MissedTickBehavior;
 use crate::context::GatewayContext;
 use quorate_domain::command::{Command, RecordAudit};
 use quorate_domain::limits::AUDIT_NOTES_MAX;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::audit::{AuditAct, AuditNote};
 use quorate_runtime::supervisor::StopSignal;
 
@@ -70,9 +69,8 @@ pub(crate) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
             () = stop.stopped() => return,
             _ = turn.tick() => {}
         }
-        let level = context.replication.view().configuration().feature_level();
         let notes = context.credentials.refusals.take();
-        if notes.is_empty() || level < FeatureLevel::SECURITY {
+        if notes.is_empty() {
             continue;
         }
         let command = Command::RecordAudit(RecordAudit { notes });

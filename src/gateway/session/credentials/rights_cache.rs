@@ -6,10 +6,8 @@ use parking_lot::Mutex;
 
 use crate::session::credentials::authenticate::Authenticated;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::identity::Identity;
 use quorate_domain::security::rights::{KnownRights, Rights};
-use quorate_domain::security::store::ROLE_TOPIC_CONTROL;
 use quorate_domain::session::record::Session;
 
 /// The rights of the sets of roles that sessions have, by one version of the rules.
@@ -19,14 +17,6 @@ pub struct RightsCache(Mutex<KnownRights>);
 impl RightsCache {
     /// What a session may do in this state.
     pub fn of(&self, view: &Machine, session: &Session) -> Arc<Rights> {
-        let is_former = view.configuration().feature_level() < FeatureLevel::SECURITY
-            && session.profile().has_former_rights();
-        if is_former {
-            // Nodes of older versions opened it, and the cluster will give it this role when all have been upgraded.
-            let writes = ROLE_TOPIC_CONTROL.to_owned();
-            let roles = [session.roles(), &[writes]].concat();
-            return self.of_identity(view, Identity::named(session.principal(), &roles));
-        }
         self.of_identity(view, Identity::of(session.profile()))
     }
 

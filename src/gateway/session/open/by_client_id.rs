@@ -16,14 +16,11 @@ use crate::context::admission::ConnectionSlot;
 use crate::delivery::journal_cursor::queued::{is_about_to_begin, is_queued};
 use crate::delivery::subscriber::StartMode;
 use crate::session::credentials::secret::Secret;
-use crate::session::detach;
 use crate::session::refusal::OpenRefused;
 use crate::session::resume::wait_for;
 use quorate_domain::command::{CloseSession, Command, MoveSession, Reauthenticate, ResumeSession};
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{Position, SessionId};
-use quorate_domain::node::feature_level::FeatureLevel;
-use quorate_domain::outcome::Outcome;
 use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID};
 use quorate_domain::session::record::{Host, Session};
@@ -150,10 +147,6 @@ pub async fn open(
     deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
     check_node(context)?;
-    if context.replication.shared_view().configuration().feature_level() < FeatureLevel::MESSAGING {
-        let text = format!("{} needs an upgrade of every node of the cluster", identity.protocol);
-        return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
-    }
     let since = context.clock.now();
     let mut admitted =
         Box::pin(admit(context, client, hello, Box::pin(identity.abandoned()))).await?;
@@ -296,24 +289,10 @@ async fn resume(
         ErrorCode::NotReady | ErrorCode::NoSuchSession | ErrorCode::WrongSecret => changed(),
         _ => refusal,
     };
-    let level = context.replication.shared_view().configuration().feature_level();
-    let (epoch, outcome) = if level >= FeatureLevel::FLEETS {
-        let both = Command::ResumeSession(ResumeSession { claim, shown });
-        (propose(context, &both, deadline).await.map_err(retried)?, Ok(Outcome::Done))
-    } else {
-        let epoch =
-            propose(context, &Command::MoveSession(claim), deadline).await.map_err(retried)?;
-        let shown = Command::Reauthenticate(Reauthenticate { epoch, ..shown });
-        (epoch, outcome_of(context, &shown, deadline).await)
-    };
+    let resume = Command::ResumeSession(ResumeSession { claim, shown });
+    let epoch = propose(context, &resume, deadline).await.map_err(retried)?;
     let view = context.replication.shared_view();
-    let record = match (outcome, view.session(session)) {
-        (Ok(Outcome::Done), Some(record)) => record,
-        (outcome, _) => {
-            detach::detach(context, session, epoch);
-            return Err(outcome.err().unwrap_or_else(changed));
-        }
-    };
+    let record = view.session(session).ok_or_else(changed)?;
     let here = Position::end_of_entry(view.applied());
     let position = view.sessions().messaging(session).and_then(Messaging::queued_after);
     let position = position.unwrap_or(here);

@@ -37,7 +37,6 @@ use crate::session::service::Session;
 use quorate_domain::command::{Command, MoveSession, OpenSession};
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{Lineage, SessionId};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID, granted};
 use quorate_protocol::ErrorCode;
@@ -153,7 +152,7 @@ pub async fn open_as(
     deadline: Instant,
 ) -> Result<Opened, OpenRefused> {
     check_node(context)?;
-    let admitted = Admitted::of(context, who);
+    let admitted = Admitted::of(who);
     let slot = admitted.take_slot(context, front, hello.properties.get(CLIENT_ID))?;
     let timeout_max = context.limits.configured.session_reconnect_timeout_max;
     let claimed =
@@ -186,7 +185,7 @@ async fn connect(
 fn check_node(context: &GatewayContext) -> Result<(), OpenRefused> {
     let state = *context.replication.state().borrow();
     if let Some(code) = refusal::state(state) {
-        return Err(OpenRefused::new(code, format!("the node is {state}")));
+        return Err(OpenRefused::new(code, refusal::state_text(&context.replication, state)));
     }
     Ok(())
 }
@@ -214,11 +213,8 @@ impl Admitted {
         context.take_slot(&self.principal, &self.roles, front.kind, replaces)
     }
 
-    fn of(context: &GatewayContext, who: Authenticated) -> Self {
-        let Authenticated { principal, roles, properties: given, seen } = who;
-        let cluster = context.replication.shared_view().configuration().feature_level();
-        let given = if cluster >= FeatureLevel::CORRECTIONS { granted(given) } else { given };
-        Self { principal, roles, given, seen }
+    fn of(Authenticated { principal, roles, properties, seen }: Authenticated) -> Self {
+        Self { principal, roles, given: granted(properties), seen }
     }
 }
 
@@ -242,7 +238,7 @@ async fn admit(
     tokio::select! {
         biased;
         who = authenticate_proposing(context, client, &hello.credentials, &hello.properties) => {
-            Ok(Admitted::of(context, who?))
+            Ok(Admitted::of(who?))
         }
         () = left => Err(client_left()),
     }
@@ -261,9 +257,9 @@ async fn open_new(
     timeout_max: Duration,
     deadline: Instant,
 ) -> Result<Claimed, OpenRefused> {
-    let cluster = context.replication.shared_view().configuration().feature_level();
     let mut properties = properties(context, hello, &principal)?;
     properties.extend(given);
+    properties.insert(CLIENT_ADDRESS.to_owned(), client.remote.ip().to_string());
     let entropy = |error| OpenRefused::new(ErrorCode::Internal, error);
     let secret = Secret::draw().map_err(entropy)?;
     let session = secret::draw_session_id().map_err(entropy)?;
@@ -280,19 +276,9 @@ async fn open_new(
             .min(milliseconds(timeout_max)),
         host: member.id,
         incarnation: member.incarnation,
-        seen: 0,
+        seen,
     };
-    if cluster >= FeatureLevel::SECURITY {
-        open.properties.insert(CLIENT_ADDRESS.to_owned(), client.remote.ip().to_string());
-    }
-    if cluster >= FeatureLevel::SECURITY || open.properties.contains_key(CLIENT_ID) {
-        open.seen = seen;
-    }
     let command = Command::OpenSession(open.clone());
-    if command.feature_level() > cluster {
-        let text = "client identifiers need an upgrade of every node of the cluster";
-        return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
-    }
     let is_identified = open.properties.contains_key(CLIENT_ID);
     let records_loss = open.properties.contains_key(by_client_id::MISSED);
     let mut proposed = propose(context, &command, deadline).await;

@@ -6,14 +6,13 @@ use std::time::Duration;
 use crate::context::GatewayContext;
 use crate::context::admission::ConnectionKind;
 use crate::session::credentials::authenticate::{Authenticated, authenticate};
-use crate::session::credentials::control_handler::{Service, service_of};
+use crate::session::credentials::control_handler::serves_as;
 use crate::session::refusal::OpenRefused;
 use crate::session::request::reads::configure::{configured, not_proposed};
 use crate::session::request::reads::{Reader, refused};
 use quorate_domain::command::{Command, Reauthenticate};
 use quorate_domain::id::SessionId;
 use quorate_domain::limits::{Limit, PRINCIPAL_BYTES_MAX};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::session::profile::{ProfileChange, granted};
 use quorate_domain::session::record::Session;
@@ -38,12 +37,7 @@ pub(super) async fn next(
     loop {
         // Before the look at what has come already.
         let arrived = context.calls.pending_credentials.arrived();
-        let service = service_of(&context.replication.view(), session, &wait.handler);
-        if service == Service::NeedsUpgrade {
-            let text = "upgrade every node of the cluster to run several instances of a handler";
-            return refused(ErrorCode::FeatureLevel, text, None);
-        }
-        let serves = service == Service::Serves;
+        let serves = serves_as(&context.replication.view(), session, &wait.handler);
         let shown = match serves {
             true => context.calls.pending_credentials.next(session, &wait.handler),
             false => None,
@@ -83,16 +77,10 @@ pub(super) async fn reauthenticate(
             .take_slot(&principal, &roles, ConnectionKind::OtherQuicSession, false)
             .map_err(|OpenRefused { code, text, .. }| refused(code, &text, None))?;
     }
-    let cluster = context.replication.view().configuration().feature_level();
-    let properties =
-        if cluster >= FeatureLevel::CORRECTIONS { granted(properties) } else { properties };
+    let properties = granted(properties);
     let (session, roles) = (reader.session, roles.into_iter().collect());
     let command = Reauthenticate { session, epoch, principal, roles, properties, seen };
     let command = Command::Reauthenticate(command);
-    if command.feature_level() > cluster {
-        let text = "upgrade every node of the cluster to use this feature";
-        return Err(refused(ErrorCode::FeatureLevel, text, None));
-    }
     let (outcome, _) =
         context.replication.propose(&command, patience).await.map_err(not_proposed)?;
     if let Outcome::Rejected(reason) = outcome

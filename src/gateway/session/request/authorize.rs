@@ -7,7 +7,6 @@ use crate::session::credentials::rights_cache::RightsCache;
 use crate::session::request::reads::{Reader, has_ended, refused};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::authorizer::Denied;
 use quorate_domain::security::disclosure::{Asker, may_read_edited};
 use quorate_domain::security::permission::{GlobalPermission, PathPermission};
@@ -51,13 +50,7 @@ pub(super) fn rights_for(
     query: &Query,
 ) -> Result<Arc<Rights>, Answer> {
     let rights = rights_of(known, view, reader)?;
-    let has_scripts = view.configuration().feature_level() >= FeatureLevel::SECURITY;
-    // As the version before, on whichever node it is asked.
-    let permitted = match query {
-        Query::ClusterStatus if !has_scripts => Ok(()),
-        query => permit(Asker { rights: &rights, principal: &reader.principal }, query),
-    };
-    match permitted {
+    match permit(Asker { rights: &rights, principal: &reader.principal }, query) {
         Ok(()) => Ok(rights),
         Err(denied) => Err(refused(ErrorCode::PermissionDenied, &denied.to_string(), None)),
     }

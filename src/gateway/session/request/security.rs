@@ -1,13 +1,11 @@
 //! Reads and changes of who may do what.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::certificates::check_authority;
 use crate::context::GatewayContext;
 use crate::session::credentials::external::check_issuer;
-use crate::session::credentials::imported_hash::ImportedHash;
 use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::refusal;
@@ -16,7 +14,6 @@ use crate::session::request::reads::{Reader, refused};
 use quorate_domain::command::{ChangeSecurity, Command, RecordAudit};
 use quorate_domain::limits;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::security::audit::{AuditAct, AuditNote};
 use quorate_domain::security::identity::Identity;
@@ -63,9 +60,7 @@ pub(super) async fn change(
     let unguarded = {
         let view = context.replication.shared_view();
         let store = view.configuration().security().store();
-        let warns =
-            change.check && view.configuration().feature_level() >= FeatureLevel::FAIR_SHARES;
-        warns.then(|| store.missing_safeguards(&script, change.replaces, &reader.principal))
+        change.check.then(|| store.missing_safeguards(&script, change.replaces, &reader.principal))
     };
     let mismatched = {
         let view = context.replication.shared_view();
@@ -142,13 +137,9 @@ async fn change_by(
             leave_out_revoked(&mut script, security.store());
         }
         check_result(&script, security.store(), *replaces, by)?;
-        if view.configuration().feature_level() < FeatureLevel::PROVIDERS {
-            check_issuer_count(&script, security.store(), *replaces)?;
-        }
         if *check {
             return Ok(Answer::SecurityChanged(version));
         }
-        let asked_by = asked_by(&view, reader);
         drop(view);
         let command = Command::ChangeSecurity(ChangeSecurity {
             id: *id,
@@ -157,7 +148,7 @@ async fn change_by(
             principal: by.to_owned(),
             address: reader.address.to_string(),
             script: script.to_string(),
-            asked_by,
+            asked_by: asked_by(reader),
         });
         match configure(context, reader, &command, patience).await? {
             (Outcome::Rejected(Rejection::ConfigurationConflict), index) => {
@@ -212,31 +203,6 @@ fn check_result(
     Ok(())
 }
 
-/// Refuses a script that members at feature level 7 would reject at any of its statements, because their states would diverge.
-fn check_issuer_count(
-    script: &Script,
-    store: &SecurityStore,
-    replaces: bool,
-) -> Result<(), Answer> {
-    let mut names: BTreeSet<&str> =
-        store.issuers().filter(|_| !replaces).map(|(name, _)| name).collect();
-    for line in &script.statements {
-        match &line.statement {
-            Statement::TrustIssuer { name, .. } => names.insert(name),
-            Statement::RemoveIssuer(name) => names.remove(name.as_str()),
-            _ => continue,
-        };
-        if names.len() > limits::LEVEL_7_ISSUERS_MAX {
-            let text = format!(
-                "line {}: so many issuers need feature level 8; upgrade all nodes first",
-                line.line
-            );
-            return Err(refused(ErrorCode::FeatureLevel, &text, None));
-        }
-    }
-    Ok(())
-}
-
 /// Leaves out the tokens that the store does not have: an old version may have had them, and they were revoked since.
 fn leave_out_revoked(script: &mut Script, store: &SecurityStore) {
     script.statements.retain(|line| match &line.statement {
@@ -253,8 +219,6 @@ async fn prepare(
     check: bool,
 ) -> Result<(), Answer> {
     let level = context.replication.view().configuration().feature_level();
-    let is_too_new =
-        |hash: &str| level < FeatureLevel::BUDGETS && ImportedHash::parse(hash).is_some();
     let mut hashed = 0;
     for ScriptLine { line, column, statement } in &mut script.statements {
         let problem = |problem| invalid(&ScriptError { line: *line, column: *column, problem });
@@ -262,12 +226,6 @@ async fn prepare(
             Statement::AddPrincipal { password, .. } | Statement::SetPassword { password, .. } => {
                 let plain = match password {
                     Password::Plain(plain) => plain,
-                    Password::Hash(hash) if is_too_new(hash) => {
-                        let text = format!(
-                            "line {line}: a password hash from Mosquitto needs feature level 7; upgrade all nodes first"
-                        );
-                        return Err(refused(ErrorCode::FeatureLevel, &text, None));
-                    }
                     Password::Hash(hash) if is_usable(hash) => continue,
                     Password::Hash(_) => return Err(problem(Problem::UnusableHash)),
                 };
@@ -493,9 +451,6 @@ pub(super) async fn record_as(
     text: &str,
     patience: Duration,
 ) -> Result<(), Answer> {
-    if context.replication.view().configuration().feature_level() < FeatureLevel::SECURITY {
-        return Ok(());
-    }
     let note = AuditNote {
         act,
         principal: reader.principal.to_string(),

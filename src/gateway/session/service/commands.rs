@@ -168,7 +168,7 @@ impl Session {
         log: Log,
     ) -> Result<CheckedCommand, InvalidRequest> {
         let needed = checked.feature_level;
-        if needed == FeatureLevel::OLDEST {
+        if needed <= FeatureLevel::LOCAL {
             return Ok(checked);
         }
         let cluster = self.context.delivery(log).view().configuration().feature_level();

@@ -32,7 +32,7 @@ impl Session {
         if price > 0 {
             let work = self.context.replication.shared_view().command_work();
             if !may_compile(work, estimate) {
-                return Err(translate::too_expensive(work));
+                return Err(translate::too_expensive());
             }
             self.charge(price / COMPILING_WORK_MAX, now);
         }

@@ -17,7 +17,6 @@ use quorate_domain::command::target::Target;
 use quorate_domain::limits::ClientClass;
 use quorate_domain::limits::READER_TRANSACTION_BYTES_MAX;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::disclosure::Asker;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::security::permission::Safeguard;
@@ -109,9 +108,7 @@ impl Session {
             .map(|record| self.context.credentials.rights.of(&view, record));
         let rights = newest.as_ref().unwrap_or(&self.rights);
         let asker = Asker { rights, principal: &self.principal };
-        if let Command::TakeJobs(take) = command
-            && view.configuration().feature_level() >= FeatureLevel::WORK_QUEUES
-        {
+        if let Command::TakeJobs(take) = command {
             crate::queues::queue_for(&self.context, &view, self.session, &take.queue)
                 .map_err(|it| InvalidRequest::new(it.code, it.text))?;
         }
@@ -175,9 +172,7 @@ fn permit_in_cluster_log(
     view: &Machine,
 ) -> Result<Permission, InvalidRequest> {
     check_rights(command, asker, view, view.topics())?;
-    // Before there are rules, the machine has none to decide by.
-    let has_rules = view.configuration().feature_level() >= FeatureLevel::SECURITY;
-    Ok(Permission::final_if(!has_rules || is_decided(command, asker.rights, view.topics())))
+    Ok(Permission::final_if(is_decided(command, asker.rights, view.topics())))
 }
 
 /// The local log does not know the session's permissions: its writer asks for them to check again. `view` is the
@@ -259,12 +254,11 @@ mod tests {
         let all = Rights::all();
         let none = Rights::default();
         let denied = Err(ErrorCode::PermissionDenied);
-        // This state has no rules yet.
         let view = Machine::new();
         for (command, rights, in_cluster_log, in_local_log) in [
             (&set, &all, Ok(Final), Ok(Final)),
             (&set, &none, denied, denied),
-            (&unknown, &all, Ok(Final), Err(ErrorCode::NoSuchTopic)),
+            (&unknown, &all, Ok(CheckAgain), Err(ErrorCode::NoSuchTopic)),
             (&remove, &all, Ok(Final), Ok(CheckAgain)),
         ] {
             let asker = Asker { rights, principal: "ann" };

@@ -31,7 +31,6 @@ use self::waiters::Overflow;
 use quorate_domain::command::{Command, QueueMessages};
 use quorate_domain::id::Position;
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::delivery::journal_cursor::queued::is_about_to_begin;
 use quorate_replication::log_state::Read;
@@ -47,8 +46,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const TAKEOVER_AFTER: Duration = Duration::from_secs(15);
 const SKIP_AFTER: Duration = Duration::from_secs(60);
 const SKIP_WITHOUT_MEMBERS_AFTER: Duration = Duration::from_secs(600);
-/// How long the first update waits for members that do not say where their logs begin. Those of an earlier release never do, and
-/// take over before this time if they have the events.
+/// How long the first update waits for members that do not say where their logs begin.
 const BEGIN_WITHOUT_MEMBERS_AFTER: Duration = Duration::from_secs(20);
 /// Between two warnings of full queues.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -89,6 +87,7 @@ impl Keeper {
     async fn run(mut self) {
         let context = Arc::clone(&self.context);
         let journal = context.replication.journal();
+        context.replication.serving().await;
         loop {
             let work = self.update().await;
             self.target = journal.applied_now();
@@ -117,10 +116,7 @@ impl Keeper {
             let view = replication.view();
             let queued_bytes = view.sessions().queue().bytes();
             metrics::mqtt_queued(queued_bytes);
-            if view.configuration().feature_level() < FeatureLevel::BUDGETS
-                || replication.is_quarantined()
-                || !replication.reaches_quorum()
-            {
+            if replication.is_quarantined() || !replication.reaches_quorum() {
                 self.stall = None;
                 return None;
             }

@@ -12,7 +12,6 @@ use super::waiters::{Offer, Overflow, Waiters};
 use quorate_domain::command::{Command, QueueMessages, RecordOverflows};
 use quorate_domain::id::Position;
 use quorate_domain::limits::{COMMAND_BYTES_MAX, ENTRY_BYTES_SOFT, PAGE_ITEMS_MAX};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::session::messaging::queue::{Queue, QueuedMessage};
 use quorate_gateway::context::GatewayContext;
@@ -212,12 +211,9 @@ impl<'a> Round<'a> {
     /// The record precedes the command that leaves the messages out, so that no session takes its queue for complete.
     async fn record_overflows(&mut self) -> Result<(), Interruption> {
         let all: Vec<_> = std::mem::take(&mut self.waiters.unrecorded).into_iter().collect();
-        let level = self.context.replication.shared_view().configuration().feature_level();
-        if level >= FeatureLevel::FLEETS {
-            for page in all.chunks(PAGE_ITEMS_MAX) {
-                let overflows = page.to_vec();
-                self.apply(&Command::RecordOverflows(RecordOverflows { overflows })).await?;
-            }
+        for page in all.chunks(PAGE_ITEMS_MAX) {
+            let overflows = page.to_vec();
+            self.apply(&Command::RecordOverflows(RecordOverflows { overflows })).await?;
         }
         Ok(())
     }

@@ -22,8 +22,7 @@ use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
 /// Identifiers up to this one are functions of positions; the others are counted.
 pub(super) const POSITIONAL_IDS: u16 = 60_000;
-/// Messages with QoS 2 that are unfinished. Below feature level 7, those that are finished after an unacknowledged message
-/// count too.
+/// Messages with QoS 2 that are unfinished.
 const EXCHANGES_OPEN_MAX: usize = 64;
 /// Acknowledgements after which receipts are recorded at once, and the pause between records of fewer. As many messages with
 /// QoS 1 are sent again after the loss of a node.
@@ -53,8 +52,7 @@ pub(super) struct Ledger {
     /// Messages up to here may have been sent on an earlier connection.
     pub(super) repeats_until: Position,
     pub(super) exchanges: Vec<Exchange>,
-    /// `None` in a cluster that cannot record progress.
-    pub(super) tracker: Option<Tracker>,
+    pub(super) tracker: Tracker,
     /// `None` while there is no copy of a retained message.
     pub(super) copies: Option<Box<Copies>>,
     /// The position of the last receipts that were taken. Another connection would begin after it.
@@ -90,12 +88,17 @@ impl Ledger {
         resumed_at: Position,
     ) -> Self {
         let is_last = receipts.last_epoch > 0 && receipts.last_epoch == epoch - 1;
+        let mut tracker = Tracker::new(receipts.progress.as_deref());
+        // The copies count as in flight from now on.
+        for copy in receipts.copies.iter().flat_map(|it| &it.messages) {
+            tracker.sent(&copy.message);
+        }
         let mut new = Self {
             handled,
             resumed_at,
             repeats_until: if is_last { receipts.sent } else { resumed_at },
             exchanges: receipts.exchanges.clone(),
-            tracker: None,
+            tracker,
             copies: receipts.copies.as_deref().map(|it| Box::new(Copies::of(it))),
             position: handled,
             recorded: (handled, 0),
@@ -126,7 +129,7 @@ impl Ledger {
     /// Forgets the finished exchanges that will not be met again: those of retained messages, of events up to `position`, and
     /// of later events that the progress covers. Gives that progress.
     pub(super) fn forget_finished(&mut self, position: Position, in_flight: &[&Bound]) -> Progress {
-        let progress = self.tracker.as_ref().map(|it| it.of_events(in_flight, self.handled));
+        let progress = Some(self.tracker.of_events(in_flight, self.handled));
         let progress = progress.filter(|it| it.finished > position).unwrap_or_default();
         let is_passed =
             |at: Position| at <= position || at.ordinal == u32::MAX || progress.has_finished(at);
@@ -140,9 +143,7 @@ impl Ledger {
             copies.remove(message);
             self.copies.take_if(|copies| copies.is_empty());
         }
-        if let Some(tracker) = &mut self.tracker {
-            tracker.acknowledged(bound);
-        }
+        self.tracker.acknowledged(bound);
     }
 
     /// Whether a packet identifier belongs to a copy that has yet to be resent.
@@ -226,9 +227,7 @@ impl Ledger {
         let position =
             if is_planted(PlantedFault::RecordsUnacknowledged) { self.handled } else { position };
         let mut progress = self.forget_finished(position, in_flight);
-        if let Some(tracker) = &self.tracker {
-            tracker.add_retained(&mut progress, in_flight, retained, walked);
-        }
+        self.tracker.add_retained(&mut progress, in_flight, retained, walked);
         let progress = (progress != Progress::default()).then(|| Box::new(progress));
         self.position = position;
         self.recorded = (self.handled, 0);
@@ -253,9 +252,8 @@ impl Ledger {
             tracker.add_retained(&mut progress, &[], walked, walked);
             progress != Progress::default()
         };
-        let has_details = !self.exchanges.is_empty()
-            || self.copies.is_some()
-            || self.tracker.as_ref().is_some_and(has_progress);
+        let has_details =
+            !self.exchanges.is_empty() || self.copies.is_some() || has_progress(&self.tracker);
         if has_details || !self.is_plain {
             return None;
         }

@@ -91,9 +91,7 @@ pub(super) struct Window {
     last_id: u16,
     /// See [`Self::exchange_id`].
     pub(super) lineage: Lineage,
-    /// The cluster can record what is acknowledged beyond the position of the receipts.
-    records_progress: bool,
-    /// The cluster can record copies of retained messages, and the session may outlast the connection.
+    /// The session may outlast the connection, so it records copies of retained messages.
     keeps_copies: bool,
     /// `None` if the session ends with its connection, and shares no subscription.
     ledger: Option<Box<Ledger>>,
@@ -125,33 +123,19 @@ impl Window {
             in_flight: in_flight.collect(),
             last_id: 0,
             lineage: Lineage::default(),
-            records_progress: false,
-            keeps_copies: false,
+            keeps_copies: ledger.is_some(),
             unmet: at(Stage::Sent).count(),
             ledger: ledger.map(Box::new),
         }
     }
 
-    /// Records progress from now on, and continues from that of the session's receipts.
-    pub(super) fn record_progress(&mut self, receipts: Option<&Receipts>) {
-        (self.records_progress, self.keeps_copies) = (true, receipts.is_some());
-        if let Some(ledger) = &mut self.ledger {
-            let mut tracker = Tracker::new(receipts.and_then(|it| it.progress.as_deref()));
-            // The copies count as in flight from now on.
-            if let Some(copies) = receipts.and_then(|it| it.copies.as_deref()) {
-                copies.messages.iter().for_each(|copy| tracker.sent(&copy.message));
-            }
-            ledger.tracker = Some(tracker);
-        }
-    }
-
-    /// Whether it keeps receipts, in a cluster of feature level 7.
+    /// Whether it keeps receipts.
     pub(super) fn keeps_progress(&self) -> bool {
         self.tracker().is_some()
     }
 
     fn tracker(&self) -> Option<&Tracker> {
-        self.ledger.as_ref()?.tracker.as_ref()
+        self.ledger.as_ref().map(|it| &it.tracker)
     }
 
     /// The path up to which a subscription has no retained message left.
@@ -316,7 +300,7 @@ impl Window {
             Qos::AtMostOnce => {
                 // It is finished at once, so that no other connection repeats it.
                 if let Source::Retained(message, _) = source
-                    && let Some(tracker) = self.ledger.as_mut().and_then(|it| it.tracker.as_mut())
+                    && let Some(tracker) = self.ledger.as_mut().map(|it| &mut it.tracker)
                 {
                     tracker.sent(&message);
                     tracker.acknowledged(Bound::Retained(message));
@@ -332,7 +316,7 @@ impl Window {
             (None, _) => Bound::None,
             (Some(ledger), Source::Event(at, _)) => Bound::Event { before: ledger.handled, at },
             (Some(ledger), Source::Retained(message, _)) => {
-                ledger.tracker.iter_mut().for_each(|tracker| tracker.sent(&message));
+                ledger.tracker.sent(&message);
                 Bound::Retained(message)
             }
         };
@@ -424,8 +408,7 @@ impl Window {
     /// Keeps receipts from now on, even if the session ends with its connection.
     pub(super) fn keep_receipts(&mut self) {
         if self.ledger.is_none() {
-            let mut new = Ledger::new(&Receipts::default(), 1, Position::START, Position::START);
-            new.tracker = self.records_progress.then(Tracker::default);
+            let new = Ledger::new(&Receipts::default(), 1, Position::START, Position::START);
             self.ledger = Some(Box::new(new));
         }
     }

@@ -29,13 +29,6 @@ fn resumed(receipts: &Receipts) -> Window {
     Window::new(None, Some(Ledger::new(receipts, 2, receipts.position, at(100))))
 }
 
-/// The same in a cluster that records progress.
-fn tracking(receipts: &Receipts) -> Window {
-    let mut window = resumed(receipts);
-    window.record_progress(Some(receipts));
-    window
-}
-
 fn retained(path: &str) -> RetainedMessage {
     RetainedMessage { renewed: Index(50), path: TopicPath::parse(path).unwrap() }
 }
@@ -101,17 +94,16 @@ fn another_connection_sends_again_what_was_not_acknowledged_and_releases_what_is
 }
 
 #[test]
-fn recorded_exchanges_are_bounded_also_behind_an_unacknowledged_message() {
+fn only_unfinished_exchanges_are_bounded_behind_an_unacknowledged_message() {
     let mut window = resumed(&Receipts::default());
-    let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
-    let mut entry = 2;
-    while let Ok(ticket) = send(&mut window, Qos::ExactlyOnce, entry) {
+    send(&mut window, Qos::AtLeastOnce, 1).unwrap();
+    for entry in 2..200 {
+        let ticket = send(&mut window, Qos::ExactlyOnce, entry).unwrap();
         answer(&mut window, Step::Received, ticket);
         answer(&mut window, Step::Completed, ticket);
-        entry += 1;
     }
-    answer(&mut window, Step::Acknowledged, first);
-    assert_eq!((entry - 2, send(&mut window, Qos::ExactlyOnce, entry).is_ok()), (64, true));
+    let unfinished = (200..400).map_while(|entry| send(&mut window, Qos::ExactlyOnce, entry).ok());
+    assert_eq!(unfinished.count(), 64);
 }
 
 #[test]
@@ -132,7 +124,7 @@ fn only_a_window_with_receipts_repeats_messages_and_has_unfinished_ones() {
 
 #[test]
 fn an_open_message_holds_no_later_one_back_and_comes_again_alone() {
-    let mut first = tracking(&Receipts::default());
+    let mut first = resumed(&Receipts::default());
     send(&mut first, Qos::AtLeastOnce, 1).unwrap();
     for entry in 2..100 {
         let ticket = send(&mut first, Qos::ExactlyOnce, entry).unwrap();
@@ -144,15 +136,15 @@ fn an_open_message_holds_no_later_one_back_and_comes_again_alone() {
     assert!(receipts.exchanges.is_empty());
 
     // A connection that ends before it has sent anything forgets nothing.
-    let receipts = tracking(&receipts).take_receipts(Index(0)).unwrap();
-    let mut third = tracking(&receipts);
+    let receipts = resumed(&receipts).take_receipts(Index(0)).unwrap();
+    let mut third = resumed(&receipts);
     let again = (1..=100).filter(|entry| send(&mut third, Qos::AtLeastOnce, *entry).is_ok());
     assert_eq!(again.collect::<Vec<_>>(), [1, 100]);
 }
 
 #[test]
 fn acknowledgements_in_order_need_no_progress() {
-    let mut window = tracking(&Receipts::default());
+    let mut window = resumed(&Receipts::default());
     let [first, _] = [1, 2].map(|entry| send(&mut window, Qos::AtLeastOnce, entry).unwrap());
     answer(&mut window, Step::Acknowledged, first);
     assert_eq!(window.take_receipts(Index(0)).unwrap().progress, None);
@@ -162,30 +154,30 @@ fn acknowledgements_in_order_need_no_progress() {
 fn only_retained_messages_that_were_not_acknowledged_come_again() {
     let finished =
         |window: &Window| ["a", "b", "c", "d"].map(|it| window.has_finished(&retained(it)));
-    let mut first = tracking(&Receipts::default());
+    let mut first = resumed(&Receipts::default());
     let [a, _, c, _] = ["a", "b", "c", "d"].map(|path| send_retained(&mut first, path));
     answer(&mut first, Step::Acknowledged, a);
     answer(&mut first, Step::Acknowledged, c);
     let receipts = first.take_receipts(Index(50)).unwrap();
     assert_eq!(receipts.retained, Index(49));
 
-    let mut second = tracking(&tracking(&receipts).take_receipts(Index(49)).unwrap());
+    let mut second = resumed(&resumed(&receipts).take_receipts(Index(49)).unwrap());
     assert_eq!(finished(&second), [true, false, true, false]);
     assert_eq!(second.finished_path(Index(50)), None);
     let b = send_retained(&mut second, "b");
     answer(&mut second, Step::Acknowledged, b);
 
-    let third = tracking(&second.take_receipts(Index(49)).unwrap());
+    let third = resumed(&second.take_receipts(Index(49)).unwrap());
     assert_eq!(finished(&third), [true, true, true, false]);
     assert_eq!(third.finished_path(Index(50)), Some(&retained("c").path));
 }
 
 #[test]
 fn a_retained_message_with_qos_0_does_not_come_again_behind_an_open_one() {
-    let mut first = tracking(&Receipts::default());
+    let mut first = resumed(&Receipts::default());
     send_retained(&mut first, "a");
     first.sent(Ticket::AT_MOST_ONCE, Source::Retained(retained("b"), Index(1)));
-    let second = tracking(&first.take_receipts(Index(50)).unwrap());
+    let second = resumed(&first.take_receipts(Index(50)).unwrap());
     assert_eq!(["a", "b", "c"].map(|it| second.has_finished(&retained(it))), [false, true, false]);
 }
 
@@ -208,7 +200,7 @@ fn last_receipts(mut window: Window) -> Receipts {
 
 #[test]
 fn copies_are_recorded_only_on_request_and_until_they_are_acknowledged() {
-    let mut window = tracking(&Receipts::default());
+    let mut window = resumed(&Receipts::default());
     let ticket = send_copied(&mut window, Qos::AtLeastOnce, "a", 1);
     assert_eq!(window.take_receipts(Index(50)).unwrap().copies, None);
     window.recorded();
@@ -223,12 +215,12 @@ fn copies_are_recorded_only_on_request_and_until_they_are_acknowledged() {
 
 #[test]
 fn a_copy_keeps_its_identifier_and_its_place_among_the_events() {
-    let mut first = tracking(&Receipts::default());
+    let mut first = resumed(&Receipts::default());
     send(&mut first, Qos::AtLeastOnce, 1).unwrap();
     first.handled(at(2));
     let sent = send_copied(&mut first, Qos::ExactlyOnce, "a", 1);
     // A connection that ends before it has sent anything forgets nothing.
-    let mut third = tracking(&last_receipts(tracking(&last_receipts(first))));
+    let mut third = resumed(&last_receipts(resumed(&last_receipts(first))));
     assert!(third.has_finished(&retained("a")) && third.due_copy(at(1)).is_none());
     // Another subscription gets the same value in a new exchange.
     let other = Source::Retained(retained("b"), Index(1));
@@ -244,19 +236,19 @@ fn a_copy_keeps_its_identifier_and_its_place_among_the_events() {
 
 #[test]
 fn the_copies_end_before_the_first_message_that_has_no_room() {
-    let mut first = tracking(&Receipts::default());
+    let mut first = resumed(&Receipts::default());
     for (path, bytes) in [("a", 1), ("b", COPIES_BYTES_MAX), ("c", 1)] {
         send_copied(&mut first, Qos::AtLeastOnce, path, bytes);
     }
     let receipts = last_receipts(first);
     assert_eq!(receipts.retained_or_copied(), Index(49));
-    let second = tracking(&receipts);
+    let second = resumed(&receipts);
     assert_eq!(["a", "b", "c"].map(|it| second.has_finished(&retained(it))), [true, false, false]);
 }
 
 #[test]
 fn the_recorded_position_moves_only_with_receipts() {
-    let mut window = tracking(&Receipts::default());
+    let mut window = resumed(&Receipts::default());
     let ticket = send(&mut window, Qos::AtLeastOnce, 101).unwrap();
     window.handled(at(102));
     assert!(!window.can_record(at(102).index), "an earlier message is in flight");

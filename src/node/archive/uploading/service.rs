@@ -211,11 +211,6 @@ impl Context {
         self.replication.view().configuration().backup()
     }
 
-    /// Whether all members understand the status, the record and compressed objects.
-    pub(in crate::archive) fn has_recovery(&self) -> bool {
-        self.replication.view().configuration().feature_level() >= FeatureLevel::RECOVERY
-    }
-
     pub(in crate::archive) fn count_upload(&self, bytes: u64) {
         self.uploaded_bytes.fetch_add(bytes, Ordering::Relaxed);
         metrics::backup_uploaded(bytes);
@@ -288,7 +283,9 @@ fn run(context: &Context, url: &StoreUrl, woken: &mpsc::Receiver<()>, stop: &Sto
     let mut retry_pause = RETRY_PAUSES.0;
     loop {
         let (is_last, mut pause) = (context.is_finishing(), POLL_INTERVAL);
-        if context.replication.is_leader() && !context.replication.is_quarantined() {
+        if context.replication.view().configuration().feature_level() < FeatureLevel::SERVED {
+            // The cluster cannot record a backup yet.
+        } else if context.replication.is_leader() && !context.replication.is_quarantined() {
             let succeeded = || (retry_pause, *context.logged_at()) = (RETRY_PAUSES.0, None);
             match lead(context, url, woken, stop, succeeded) {
                 Ok(()) if context.is_finishing() => return true,

@@ -38,7 +38,7 @@ pub(in crate::archive) struct Uploader<'a> {
     end: ObjectName,
     /// The newest complete snapshot of this period. Without one, the uploaded entries cannot be restored yet.
     snapshot: Option<ObjectName>,
-    /// `None` below feature level 8, and on a follower.
+    /// `None` on a follower.
     reporter: Option<Reporter<'a>>,
     entries_due: Instant,
     review_due: Instant,
@@ -55,18 +55,17 @@ impl<'a> Uploader<'a> {
     ) -> Result<Self, UploadError> {
         let id = history_of(&sound_state(context)?)?;
         let history = store.history(id)?;
-        let reporter = context.has_recovery().then(|| Reporter::resume(context, store, &history));
-        let mut reporter = reporter.transpose()?;
+        let mut reporter = Reporter::resume(context, store, &history)?;
         let resumed = Self::catch_up(context, store, &history);
         // A full store takes nothing until its expired objects are gone.
         if matches!(resumed, Err(UploadError::Store(_))) && context.may_reclaim() {
             let (now_ms, retain) = (context.clock.wall_ms(), context.backup.retain);
             tolerate(retention::apply(store, &history, now_ms, retain, |oldest| {
                 sound_state(context)?;
-                announce_expiry(reporter.as_mut(), oldest)
+                announce_expiry(Some(&mut reporter), oldest)
             }))?;
         }
-        let uploader = Self { reporter, ..resumed? };
+        let uploader = Self { reporter: Some(reporter), ..resumed? };
         uploader.note_stored(context.clock.now());
         Ok(uploader)
     }
@@ -152,9 +151,6 @@ impl<'a> Uploader<'a> {
     /// Does whatever is due. A failed snapshot or deletion does not stop the upload of entries.
     pub(in crate::archive) fn step(&mut self) -> Result<(), UploadError> {
         let Context { clock, backup, .. } = self.context;
-        if self.reporter.is_none() && self.context.has_recovery() {
-            return Err(UploadError::Interrupted);
-        }
         self.upload_entries_if_due()?;
         if self.is_snapshot_due() {
             let machine = sound_state(self.context)?;
@@ -194,10 +190,7 @@ impl<'a> Uploader<'a> {
         self.entries_due = began + self.context.backup.interval;
         let (newest, hash) = self.state().map(|machine| (machine.applied(), machine.hash()))?;
         while let Some((name, bytes)) = self.encode_entries(newest, hash)? {
-            self.put(
-                &name,
-                if self.context.has_recovery() { compress_entries(bytes) } else { bytes },
-            )?;
+            self.put(&name, compress_entries(bytes))?;
             self.end = name;
         }
         self.note_stored(began);
@@ -292,19 +285,13 @@ impl<'a> Uploader<'a> {
     ) -> Result<(), UploadError> {
         let part_bytes = PART_BYTES_MIN.max(machine.state_bytes() / PARTS_PLANNED_MAX) as usize;
         let mut head = head.clone();
-        let messages = match self.context.has_recovery() {
-            true => self
-                .store
-                .block_on(self.context.replication.messages_for_snapshot(machine, &mut head))?,
-            false => Vec::new(),
-        };
+        let messages = self
+            .store
+            .block_on(self.context.replication.messages_for_snapshot(machine, &mut head))?;
         let records =
             messages.into_iter().map(|it| it.to_bytes().into()).chain(machine.to_records());
         let plain = snapshot::encode(&head, records).map(|it| it.map_err(io::Error::other));
-        let mut pieces: Box<dyn Iterator<Item = _>> = match self.context.has_recovery() {
-            true => Box::new(compress_snapshot(plain)),
-            false => Box::new(plain),
-        };
+        let mut pieces = compress_snapshot(plain);
         let (mut piece, mut bytes) = (Bytes::new(), 0);
         // Some stores require parts of equal size.
         let mut next_part = || -> Result<Bytes, UploadError> {

@@ -5,22 +5,20 @@ use quorate_domain::command::{Command, SetCapacity};
 use quorate_domain::configuration::Configuration;
 use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::node::capacity::StateLimit;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::members::MemberRole;
 use quorate_runtime::telemetry::event;
 
 impl ClusterDuties {
-    /// Proposes this node's capacity once, if the cluster can read it and has recorded another one.
+    /// Proposes this node's capacity once, if the cluster has recorded another one.
     pub(super) async fn report_capacity(&self) {
         let (node, Some(planned)) = (self.core.member.id, self.state_bytes) else { return };
         let due = {
             let view = self.core.log_state.state.view();
             let configuration = view.configuration();
-            let is_readable = configuration.feature_level() >= FeatureLevel::BUDGETS
-                && configuration.members().get(node).is_some();
+            let is_member = configuration.members().get(node).is_some();
             let budget = self.core.log_state.journal.outline().budget();
             let recorded = configuration.capacities().of(node);
-            budget.capacity_due(planned, view.state_bytes(), recorded).filter(|_| is_readable)
+            budget.capacity_due(planned, view.state_bytes(), recorded).filter(|_| is_member)
         };
         if let Some(state_bytes) = due {
             let command = Command::SetCapacity(SetCapacity { node, state_bytes });
@@ -28,7 +26,7 @@ impl ClusterDuties {
         }
     }
 
-    /// Keeps the report up to date, since the feature level and the connections change, and logs changes of the usage.
+    /// Keeps the report up to date, since the connections change, and logs changes of the usage.
     pub(super) async fn follow_capacity(&self) {
         let Some(capacity_bytes) = self.state_bytes else { return };
         let (mut was_full, mut was_too_small) = (false, false);

@@ -2,6 +2,7 @@
 //! `sessions`, `removals`, `spent_topics`, `queues` and `views`. All members together change the `switches`.
 
 mod capacity;
+mod level;
 mod members;
 mod queues;
 mod recovery;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+pub(crate) use self::level::awaited_level;
 use self::members::Silences;
 use self::switches::AwaitedChange;
 pub(crate) use self::switches::change_waits_for;
@@ -45,6 +47,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) enum Progress {
     /// Not applied yet.
     Waiting,
+    /// Both have been applied here, but the cluster's feature level is too low to serve.
+    Held { drawn_password: Option<String> },
     /// The bootstrap and this node's start have been applied here.
     Started {
         /// The administrator's first password, if this node generated it.
@@ -88,6 +92,7 @@ impl ClusterDuties {
         if !self.await_switches(change).await {
             return;
         }
+        self.await_served_level(drawn_password.as_ref()).await;
         self.report_capacity().await;
         self.progress.send_replace(Progress::Started { drawn_password });
         // Removals may take long, and the other duties cannot wait.

@@ -8,7 +8,6 @@ use quorate_domain::command::{CloseSession, Command, ExpireSessions, PublishWill
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::SessionId;
 use quorate_domain::limits::PAGE_ITEMS_MAX;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::session::record::Session;
 use quorate_domain::session::wills::Will;
@@ -19,12 +18,9 @@ impl ClusterDuties {
     pub(super) async fn publish_wills(&self, hold: &WillHold, now_ms: u64) {
         let wills: Vec<_> = {
             let machine = self.core.log_state.state.view();
-            // Before this level, only MQTT keeps a late will from overwriting what a restarted device has published.
-            let may_hold_all = machine.configuration().feature_level() >= FeatureLevel::FLEETS;
             let is_held = |session, will: &Will| {
                 let lost_ms = machine.session(session).and_then(Session::detached_at_ms);
                 will.delay_ms > 0
-                    && (may_hold_all || will.is_message())
                     && lost_ms.is_some_and(|it| hold.applies(session, it, will.delay_ms, now_ms))
             };
             let due = machine.sessions().wills().due(now_ms);
@@ -47,10 +43,8 @@ impl ClusterDuties {
         let now_ms = self.clock.wall_ms();
         let expired: Vec<_> = {
             let machine = self.core.log_state.state.view();
-            let hosts_disconnect = machine.configuration().feature_level() >= FeatureLevel::BUDGETS;
-            let is_left_to_host = |id: SessionId| {
-                hosts_disconnect && machine.session(id).is_some_and(Session::outlasts_credentials)
-            };
+            let is_left_to_host =
+                |id: SessionId| machine.session(id).is_some_and(Session::outlasts_credentials);
             let expired = machine.sessions().with_expired_credentials(now_ms);
             expired.filter(|id| !is_left_to_host(*id)).take(PAGE_ITEMS_MAX).collect()
         };

@@ -5,7 +5,6 @@
 use super::{ClusterDuties, PATIENCE};
 use quorate_domain::command::{Command, RemoveSpentTopics};
 use quorate_domain::limits::PAGE_ITEMS_MAX;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::topic::path::TopicPath;
 
 /// Full pages that are removed without a pause.
@@ -16,9 +15,7 @@ impl ClusterDuties {
     pub(super) async fn remove_spent_topics(&self, last: &mut Option<TopicPath>) {
         for _ in 0..PAGES_AT_ONCE {
             let view = self.core.log_state.state.view();
-            if view.configuration().feature_level() < FeatureLevel::BUDGETS
-                || view.topics().of_messages().is_empty()
-            {
+            if view.topics().of_messages().is_empty() {
                 return;
             }
             let (after, now_ms, keeps) =

@@ -11,6 +11,7 @@ use crate::status::NodeState;
 use quorate_domain::command::{BeginLineage, BootstrapCluster, Command, NodeStarted};
 use quorate_domain::configuration::ADMINISTRATOR;
 use quorate_domain::id::{Lineage, NodeId};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::members::Member;
 use quorate_domain::outcome::Outcome;
 use quorate_runtime::telemetry::event;
@@ -64,7 +65,19 @@ impl ClusterDuties {
             members,
             admin_password,
             anonymous: self.settings.anonymous,
+            feature_level: self.first_level(),
         })
+    }
+
+    /// The level at which the cluster begins, so that a founder that dies cannot keep it from serving. If a founder may not read
+    /// such a bootstrap, the level rises when all have started.
+    fn first_level(&self) -> FeatureLevel {
+        let level_of = |founder: &RosterEntry| match founder.id == self.core.member.id {
+            true => Some(self.core.member.feature_level),
+            false => self.core.peers.hello(founder.id)?.feature_level.map(FeatureLevel),
+        };
+        let common = self.roster.members.iter().map(level_of).min().flatten();
+        common.filter(|level| *level > FeatureLevel::SERVED).unwrap_or_default()
     }
 
     /// The administrator's password, configured or generated: its hash and its text.

@@ -233,7 +233,7 @@ impl NodeStateWatch {
     }
 
     fn has_started(&self) -> bool {
-        *self.core.progress.borrow() != Progress::Waiting
+        matches!(*self.core.progress.borrow(), Progress::Started { .. })
     }
 
     fn check(&self, diverged: bool) {
@@ -336,6 +336,9 @@ impl NodeStateWatch {
                 Some(peers.quorum_missing(self.core.followed(), obstacle))
             }
             NodeState::CatchingUp => {
+                if let Some(level) = self.core.awaited_level() {
+                    return Some(level);
+                }
                 let applied = self.core.log_state.state.view().applied();
                 if applied != advance.applied {
                     *advance = Advance { applied, since: self.clock.now() };

@@ -46,8 +46,6 @@ use quorate_runtime::supervisor::Supervisor;
 use quorate_transport::tls::node_name_in;
 use quorate_transport::{CloseCode, Connection, LinkPort};
 
-/// The first version of the peer protocol that has call links.
-const VERSION_MIN: u16 = 5;
 /// Links that a node opens, and links that it accepts. Each has a socket.
 const CALL_LINKS_MAX: usize = 64;
 /// Links that a node opens at once. Each takes a stream of the mesh meanwhile.
@@ -149,9 +147,6 @@ impl CallLinks {
         let known = self.outgoing().get(&(worker, member)).map(Arc::clone);
         if let Some(link) = known.filter(|link| link.connection == connection) {
             return Some(link);
-        }
-        if self.peers.version(member)? < VERSION_MIN {
-            return None;
         }
         let place = Arc::clone(&self.outgoing_places).try_acquire_owned().ok()?;
         let (link, requests) = Link::new(worker, member, connection);

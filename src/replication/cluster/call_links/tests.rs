@@ -12,7 +12,7 @@ use quorate_domain::id::{ClusterId, Lineage};
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::members::{MemberRole, Members};
 use quorate_domain::node::name::NodeName;
-use quorate_protocol::peer_message::{Hello, PEER_VERSIONS};
+use quorate_protocol::peer_message::Hello;
 use quorate_runtime::clock::Clock;
 use quorate_transport::certificate::{Pem, make_ca, make_node};
 
@@ -33,17 +33,11 @@ struct Member {
 #[derive(Clone, Copy)]
 struct Options {
     listen: &'static str,
-    version_max: u16,
     incarnation: u64,
     idle_time: Duration,
 }
 
-const USUAL: Options = Options {
-    listen: "127.0.0.1:0",
-    version_max: PEER_VERSIONS.1,
-    incarnation: 1,
-    idle_time: IDLE_TIME,
-};
+const USUAL: Options = Options { listen: "127.0.0.1:0", incarnation: 1, idle_time: IDLE_TIME };
 
 fn name(id: u64) -> NodeName {
     NodeName::parse(&format!("n{id}")).unwrap()
@@ -61,8 +55,7 @@ fn start(ca: &Pem, id: u64, options: Options, seed: Option<SocketAddr>) -> Membe
         known: Vec::new(),
         multicast: None,
     };
-    let hello =
-        Hello { version_max: options.version_max, ..Hello::new(name(id), id, options.incarnation) };
+    let hello = Hello::new(name(id), id, options.incarnation);
     let workers = Supervisor::new("node").with_workers(2).unwrap();
     let mesh_tasks = workers.group("mesh");
     let (mesh, streams) = Mesh::start(settings, hello, &mesh_tasks).unwrap();
@@ -165,14 +158,6 @@ async fn a_member_on_a_wildcard_address_gets_a_link() {
     let options = Options { listen: "0.0.0.0:0", ..USUAL };
     let (caller, _called) = pair(&make_ca("test").unwrap(), options).await;
     caller.link().await;
-}
-
-#[tokio::test]
-async fn an_older_member_is_called_on_the_mesh() {
-    let options = Options { version_max: VERSION_MIN - 1, ..USUAL };
-    let (caller, _called) = pair(&make_ca("test").unwrap(), options).await;
-    assert_eq!(caller.call(b"").await, Ok(false));
-    assert!(caller.calls.links.outgoing().is_empty());
 }
 
 #[tokio::test]

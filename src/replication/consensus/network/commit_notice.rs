@@ -12,9 +12,6 @@ use parking_lot::Mutex;
 
 use crate::consensus::raft_types::Types;
 
-/// The first version of the peer protocol that has them.
-pub(super) const VERSION: u16 = 4;
-
 /// The follower's end: for each request that the library has not answered, whether it is a notice. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NoticeReceiver(Arc<Mutex<VecDeque<bool>>>);

@@ -53,7 +53,6 @@ impl PeerClient {
         };
         // Another run may have answered meanwhile.
         let run = run().filter(|run| run_before == Some(*run));
-        let version = run.and_then(|_| self.peers.version(NodeId(self.target)));
         let pipeline = Pipeline {
             input: without_fed_entries(
                 input,
@@ -64,7 +63,7 @@ impl PeerClient {
             ),
             sender,
             receiver,
-            unanswered: Unanswered::new(version, self.reads.clone()),
+            unanswered: Unanswered::new(self.reads.clone()),
             state: PipelineState::Open,
             clock: self.clock,
             agreement: &mut self.agreement,
@@ -305,7 +304,7 @@ mod tests {
 
         // The follower may have voted for another leader between its answer and this read.
         let reads = WaitingReads::default();
-        let lane = Unanswered::new(None, reads.clone());
+        let lane = Unanswered::new(reads.clone());
         let read = reads.begin();
         assert_eq!(answer_for_follower(&lane, &mut agreement, &request, run), None);
         drop(read);

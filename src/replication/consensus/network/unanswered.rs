@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 
-use super::commit_notice;
 use crate::consensus::raft_types::{LogId, Types};
 
 /// The linearizable reads that wait for the library's confirmation; clones share them.
@@ -45,7 +44,6 @@ impl Drop for WaitingRead<'_> {
 pub(super) struct Unanswered {
     requests: VecDeque<Request>,
     reads: WaitingReads,
-    has_notices: bool,
     /// The last entry that was sent on the lane, if it is of the leader's term.
     last_sent: Option<LogId>,
 }
@@ -63,15 +61,13 @@ struct Request {
 pub(super) enum Form {
     /// To be answered.
     Append,
-    /// As a [commit notice](commit_notice).
+    /// As a [commit notice](super::commit_notice).
     Notice,
 }
 
 impl Unanswered {
-    /// For a lane with this version of the peer protocol, if that is known.
-    pub(super) fn new(version: Option<u16>, reads: WaitingReads) -> Self {
-        let has_notices = version.is_some_and(|version| version >= commit_notice::VERSION);
-        Self { requests: VecDeque::new(), reads, has_notices, last_sent: None }
+    pub(super) fn new(reads: WaitingReads) -> Self {
+        Self { requests: VecDeque::new(), reads, last_sent: None }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -94,11 +90,7 @@ impl Unanswered {
             // Requests for entries of earlier terms may be answered by the leader's `LogAgreement`.
             let term = request.vote.leader_id.term;
             self.last_sent = last.filter(|last| last.committed_leader_id().term == term);
-        } else if !self.withhold(last)
-            && self.has_notices
-            && last.is_some()
-            && last == self.last_sent
-        {
+        } else if !self.withhold(last) && last.is_some() && last == self.last_sent {
             return Form::Notice;
         }
         let bytes = request.entries.iter().map(|entry| entry.payload().bytes().len()).sum();
@@ -148,29 +140,24 @@ mod tests {
     #[test]
     fn only_a_request_that_repeats_the_last_sent_entry_is_a_notice() {
         let requests = [(5, 5), (5, 7), (7, 7), (7, 7), (6, 6), (7, 8), (8, 8)];
-        let forms = |version| {
-            let mut lane = Unanswered::new(version, WaitingReads::default());
-            requests.map(|(previous, last)| lane.sent(&request(previous, last)))
-        };
-        assert_eq!(forms(Some(4)), [Append, Append, Notice, Notice, Append, Append, Notice]);
-        assert_eq!([forms(Some(3)), forms(None)], [[Append; 7]; 2]);
+        let mut lane = Unanswered::new(WaitingReads::default());
+        let forms = requests.map(|(previous, last)| lane.sent(&request(previous, last)));
+        assert_eq!(forms, [Append, Append, Notice, Notice, Append, Append, Notice]);
     }
 
     #[test]
     fn an_answer_from_before_a_read_does_not_confirm_it() {
-        for version in [3, 4] {
-            let reads = WaitingReads::default();
-            let mut lane = Unanswered::new(Some(version), reads.clone());
-            lane.sent(&request(5, 6));
-            lane.sent(&request(6, 7));
-            let read = reads.begin();
-            assert_eq!(lane.sent(&request(7, 7)), Append);
-            let passed = [6, 7, 7].map(|last| lane.answered(&Ok(Some(log_id(1, last)))));
-            assert_eq!(passed, [true, false, true]);
-            drop(read);
-            lane.sent(&request(7, 8));
-            lane.sent(&request(8, 8));
-            assert!(lane.answered(&Ok(Some(log_id(1, 8)))), "no read waits");
-        }
+        let reads = WaitingReads::default();
+        let mut lane = Unanswered::new(reads.clone());
+        lane.sent(&request(5, 6));
+        lane.sent(&request(6, 7));
+        let read = reads.begin();
+        assert_eq!(lane.sent(&request(7, 7)), Append);
+        let passed = [6, 7, 7].map(|last| lane.answered(&Ok(Some(log_id(1, last)))));
+        assert_eq!(passed, [true, false, true]);
+        drop(read);
+        lane.sent(&request(7, 8));
+        lane.sent(&request(8, 8));
+        assert!(lane.answered(&Ok(Some(log_id(1, 8)))), "no read waits");
     }
 }

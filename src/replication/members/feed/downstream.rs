@@ -30,7 +30,7 @@ enum Unfed {
     NoReplica,
     #[error("the upstreams form a cycle")]
     Cycle,
-    #[error("the upstream is not ready, lacks the next entry, or is of an older version")]
+    #[error("the upstream is not ready, or lacks the next entry")]
     Refused,
     #[error("the upstream or the link to it is too slow")]
     Slow,

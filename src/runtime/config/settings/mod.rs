@@ -73,17 +73,17 @@ settings! { written;
         start_when: StartWhen = StartWhen::ALL, shown "both";
         /// Addresses or networks that many clients share, such as a load balancer or NAT gateway. Per-address limits do
         /// not apply to them.
-        #[see = "docs/operate/proxies.md"]
+        #[see = "docs/operate/web-port.md#load-balancers-and-proxies"]
         proxies: Vec<IpNet> = Vec::new(), shown "none";
         /// The addresses or networks of load balancers that begin each TCP connection with a PROXY header (version 1 or
         /// 2). They must send one, and nobody else may.
-        #[see = "docs/operate/proxies.md"]
+        #[see = "docs/operate/web-port.md#load-balancers-and-proxies"]
         proxy_protocol: Vec<IpNet> = Vec::new(), shown "none";
         /// The addresses or networks of reverse proxies that append their client's address to X-Forwarded-For.
-        #[see = "docs/operate/proxies.md"]
+        #[see = "docs/operate/web-port.md#load-balancers-and-proxies"]
         x_forwarded_for: Vec<IpNet> = Vec::new(), shown "none";
         /// The addresses or networks of reverse proxies that append their client's address to Forwarded (RFC 7239).
-        #[see = "docs/operate/proxies.md"]
+        #[see = "docs/operate/web-port.md#load-balancers-and-proxies"]
         forwarded: Vec<IpNet> = Vec::new(), shown "none";
         /// Whether clients may log in with a certificate from the cluster's CA (mTLS) instead of a password. The
         /// certificate's subject is the principal. `quorate cert client` creates one.
@@ -93,7 +93,7 @@ settings! { written;
         /// cost per delivery but make connection setup more expensive. The maximum is 6000.
         packet_bytes: u32 = 1_452, from 1_200 => 6_000;
         /// Whether the node asks clients to move in order to rebalance sessions after restarts and failures.
-        #[see = "docs/reference/rebalancing.md"]
+        #[see = "docs/internals/rebalancing.md"]
         rebalance: bool = true;
     }
 
@@ -108,7 +108,7 @@ settings! { written;
     /// Where a node serves health, metrics and status.
     HttpSettings "http." {
         /// The TCP address for health checks, metrics and status. It has no authentication.
-        #[see = "docs/operate/health-checks.md"]
+        #[see = "docs/operate/observability.md#health-checks"]
         listen: SocketAddr = loopback(7402);
     }
 
@@ -122,7 +122,7 @@ settings! { written;
         advertise: Option<WebAddress> = None, shown "as listen";
         /// Whether to serve unencrypted HTTP, for development or behind a reverse proxy that terminates TLS. This is
         /// allowed on loopback only. Without tls settings, the web port is always unencrypted.
-        #[see = "docs/operate/proxies.md#behind-a-reverse-proxy"]
+        #[see = "docs/operate/web-port.md#behind-a-reverse-proxy"]
         plain: bool = false;
         /// The certificate for browsers, which reject certificates that are valid for more than 825 days. `quorate cert
         /// web` creates one. If this is not set and the CA's key is next to tls.ca, the node creates one itself.
@@ -243,9 +243,9 @@ settings! { written;
         /// node exits with code 75.
         on_quorum_loss: OnQuorumLoss = OnQuorumLoss::Suspend;
         /// The highest feature level that the node accepts. The cluster uses the highest level that all members accept.
-        /// This setting cannot be lowered below the cluster's level.
+        /// This setting cannot be lowered below the cluster's level, or below 8.
         #[see = "docs/operate/upgrade.md#feature-levels"]
-        feature_level: u32 = u32::from(FeatureLevel::NEWEST.0), from 1 => u32::from(FeatureLevel::NEWEST.0);
+        feature_level: u32 = u32::from(FeatureLevel::NEWEST.0), from u32::from(FeatureLevel::SERVED.0) => u32::from(FeatureLevel::NEWEST.0);
         /// The interval between the leader's heartbeats. This timer and the next four assume a fast network. Nodes that
         /// are far apart or flush slowly extend them automatically.
         #[see = "docs/operate/tuning.md#election-timers"]
@@ -299,14 +299,14 @@ settings! { written;
         /// The size of one log file. On a small disk, the node reduces this size to 1/32 of the disk's capacity.
         segment_bytes: u64 = 64 << 20, from 4 << 20 => 1 << 30;
         /// Retention by size: how much log is kept beyond what snapshots need.
-        #[see = "docs/operate/disk.md"]
+        #[see = "docs/operate/data-directory.md#disk-space-and-log-retention"]
         retain_bytes: u64 = (2 << 30).max(segment_bytes), from segment_bytes => 1 << 50;
         /// Retention by age: how long the log is kept beyond what snapshots need.
-        #[see = "docs/operate/disk.md"]
+        #[see = "docs/operate/data-directory.md#disk-space-and-log-retention"]
         retain_age: Duration = Duration::from_secs(24 * 3600);
         /// The node takes a snapshot when the log has grown by this amount since the last snapshot, or by four times
         /// the size of that snapshot, whichever comes first.
-        #[see = "docs/operate/snapshots.md#automatic-snapshots"]
+        #[see = "docs/operate/data-directory.md#automatic-snapshots"]
         snapshot_bytes: u64 = (512 << 20).max(segment_bytes), from segment_bytes => 1 << 50;
         /// How often the log and the snapshots are checked for corruption and repaired.
         scrub_interval: Duration = Duration::from_secs(24 * 3600),
@@ -317,7 +317,7 @@ settings! { written;
     BackupSettings "backup." {
         /// The store for the continuous backup: a directory, `file:///PATH` or `s3://BUCKET/PREFIX`. Use the same store
         /// on all voters. The node creates a missing directory, but an S3 bucket must exist.
-        #[see = "docs/operate/continuous-backup.md"]
+        #[see = "docs/operate/backup.md#continuous-backup"]
         url: Option<StoreUrl> = None, shown "off";
         /// The name of this cluster's history in the store, such as `production`. Use the same name on all voters.
         #[see = "docs/operate/restore.md#several-clusters-in-one-store"]
@@ -332,10 +332,10 @@ settings! { written;
         retain: Duration = Duration::from_secs(7 * 24 * 3600),
             from Duration::from_secs(1) => Duration::from_secs(36_500 * 24 * 3600);
         /// A file with the credentials for S3, in the format of ~/.aws/credentials.
-        #[see = "docs/operate/continuous-backup.md#credentials-for-s3"]
+        #[see = "docs/operate/backup.md#credentials-for-s3"]
         credentials_file: Option<PathBuf> = None, shown "the AWS variables";
         /// Whether a node without an access key may ask the cloud for the credentials of its IAM role.
-        #[see = "docs/operate/continuous-backup.md#credentials-for-s3"]
+        #[see = "docs/operate/backup.md#credentials-for-s3"]
         iam_role: bool = false;
     }
 
@@ -381,11 +381,11 @@ settings! { written;
         memory_bytes: Option<u64> = None, shown "what the machine or container has",
             from Some(64 << 20) => Some(1 << 50);
         /// The largest state that the node can hold. The cluster's limit is the smallest among its voters.
-        #[see = "docs/operate/state-limit.md"]
+        #[see = "docs/operate/sizing.md#the-state-limit"]
         state_bytes: Option<u64> = None, shown "follows from the memory",
             from Some(1 << 20) => Some(1 << 50);
         /// The total memory that the node uses to serve slow clients and clients that read past events.
-        #[see = "docs/reference/readers.md"]
+        #[see = "docs/internals/readers.md"]
         reader_bytes: Option<u64> = None, shown "follows from the memory",
             from Some(1 << 20) => Some(1 << 50);
     }
@@ -394,14 +394,14 @@ settings! { written;
     TelemetrySettings "telemetry." {
         /// The format of log lines: human or json.
         log_format: LogFormat = LogFormat::Human;
-        /// The log level, or filter directives such as `info,quorate::peer=debug`.
+        /// The log level, or filter directives such as `info,quorate_replication::peer=debug`.
         log_filter: String = "info".to_owned();
         /// The OpenTelemetry (OTLP over HTTP) endpoint for traces. Requires a binary built with the feature `otlp`.
-        #[see = "docs/operate/traces.md"]
+        #[see = "docs/operate/observability.md#traces"]
         otlp: Option<hyper::Uri> = None, shown "off";
         /// The sampling rate: one in this many commands is traced. With 0, a command is traced only if its
         /// `traceparent` requests it.
-        #[see = "docs/operate/traces.md"]
+        #[see = "docs/operate/observability.md#traces"]
         trace_one_in: u32 = 1_000;
     }
 }

@@ -7,7 +7,6 @@ import { table } from '../parts/table.mjs';
 import { queue } from './queue.mjs';
 
 const REFRESH_MS = 3000;
-const FEATURE_LEVEL_MIN = 8;
 
 /** @type {MakePage} */
 export function queues({ read, command }) {
@@ -28,14 +27,11 @@ export function queues({ read, command }) {
   let found = new Error('Loading.');
   /** @type {ReturnType<typeof queue> | undefined} */
   let opened;
-  let level = FEATURE_LEVEL_MIN;
   let loads = 0;
 
   function draw() {
     const all = found instanceof Error ? [] : found;
-    const reason = level < FEATURE_LEVEL_MIN
-      ? `Work queues need feature level ${FEATURE_LEVEL_MIN}, and the cluster is at level ${level}. Finish its upgrade first.`
-      : found instanceof Error && found.message;
+    const reason = found instanceof Error && found.message;
     list.show(all, reason || 'There are no queues. Create one with the command "quorate queues put".');
     opened?.show(all.find((one) => one.name === opened?.name), reason || 'There is no queue with this name.');
   }
@@ -51,11 +47,6 @@ export function queues({ read, command }) {
   const element = article('Queues', list.element, single);
   return {
     element,
-    status(now) {
-      if (level === now.feature_level) return;
-      level = now.feature_level;
-      draw();
-    },
     update({ name, after, job }) {
       if ((name || undefined) !== opened?.name) {
         opened = name ? queue({ read, command }, name, load) : undefined;

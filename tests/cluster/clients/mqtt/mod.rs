@@ -56,10 +56,4 @@ impl Brokers {
         listener.serve(&self.gateways.by_node[node], &self.fronts[node]);
         address
     }
-
-    async fn close(mut self) {
-        for node in self.fronts.keys() {
-            self.gateways.close(node).await;
-        }
-    }
 }

@@ -81,8 +81,7 @@ fn agrees(end: &RequestEnd, received: Option<&Received>) -> Result<(), &'static 
 /// What can happen to a request: what the page on requests lists, and that the sender's node cannot serve it.
 fn is_named(code: u16) -> bool {
     let code = ErrorCode::from(code);
-    let of_sessions = [ErrorCode::NoSuchSession, ErrorCode::FeatureLevel];
-    code.is_of_request() || code.is_transient() || of_sessions.contains(&code)
+    code.is_of_request() || code.is_transient() || code == ErrorCode::NoSuchSession
 }
 
 /// Whether a handler may have received a request that has ended with this error.

@@ -91,7 +91,7 @@ fn run_in(seed: u64, shape: Shape, storm: Duration) -> Report {
 fn run(seed: u64) -> Report {
     let usual = shape_of(seed);
     let small_retention = usual.small_retention || !seed.is_multiple_of(2);
-    run_in(seed, Shape { older_level: None, small_retention, ..usual }, STORM)
+    run_in(seed, Shape { small_retention, ..usual }, STORM)
 }
 
 #[test]

@@ -74,9 +74,8 @@ fn run_in(seed: u64, shape: Shape, storm: Duration, planted: Option<PartialApply
     Report { test: "transfers::one_seed", ..caught(seed, || turn(seed, shape, judged)) }
 }
 
-/// Transactions need the newest feature level.
 fn run(seed: u64) -> Report {
-    run_in(seed, Shape { older_level: None, ..shape_of(seed) }, STORM, None)
+    run_in(seed, shape_of(seed), STORM, None)
 }
 
 /// A run without faults, which is short enough for a debug build.

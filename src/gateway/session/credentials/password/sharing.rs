@@ -27,7 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const COLLECTING_TIME: Duration = Duration::from_millis(50);
 /// Between two searches for members that have started, or whose last call failed.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The longest pause after failed calls. A member of an earlier release never answers.
+/// The longest pause after failed calls.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Between two searches for the proofs of passwords that were changed or removed.
 const PRUNING_INTERVAL: Duration = Duration::from_secs(60);

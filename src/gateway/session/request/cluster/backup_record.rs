@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::GatewayContext;
+use crate::session::request::reads::Reader;
 use crate::session::request::reads::configure::{configured, not_proposed};
-use crate::session::request::reads::{Reader, refused};
 use crate::session::request::security::record_as;
 use quorate_domain::command::{Command, RecordBackup};
 use quorate_domain::security::audit::AuditAct;
-use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
 
 pub(crate) async fn change(
@@ -19,10 +18,6 @@ pub(crate) async fn change(
     patience: Duration,
 ) -> Result<Answer, Answer> {
     let (replication, command) = (&context.replication, Command::RecordBackup(change));
-    if replication.view().configuration().feature_level() < command.feature_level() {
-        let text = "upgrade every node of the cluster to use this feature";
-        return Err(refused(ErrorCode::FeatureLevel, text, None));
-    }
     let text = command.describe(replication.view().topics());
     record_as(context, reader, AuditAct::Backup, &text, patience).await?;
     let (outcome, index) = replication.propose(&command, patience).await.map_err(not_proposed)?;

@@ -25,7 +25,7 @@ pub(in crate::session::request) async fn remove(
     view: Machine,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    let (node, asked_by) = (member(&view, name)?, asked_by(&view, reader));
+    let (node, asked_by) = (member(&view, name)?, asked_by(reader));
     drop(view);
     security::record(context, reader, &format!("remove {name}"), patience).await?;
     let role = Some(MemberRole::Leaving);

@@ -20,9 +20,7 @@ use quorate_replication::log_state::RequestedSnapshot;
 use quorate_replication::{CallPurpose, DiskTrouble, PeerFault};
 use quorate_runtime::clock::milliseconds;
 
-/// A member does not answer a call whose purpose it does not know.
-const NO_ANSWER: &str = "it gave no answer: it runs an earlier version, which cannot write a \
-                         snapshot on request, or it has stopped";
+const NO_ANSWER: &str = "it gave no answer, so it may have stopped";
 
 /// One entry for the member of this name, or for each member, by name.
 ///

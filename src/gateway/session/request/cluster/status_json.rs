@@ -128,7 +128,7 @@ mod tests {
             name: NodeName::parse(name).unwrap(),
             id: NodeId(0xab),
             membership: MemberRole::Voter,
-            feature_level: FeatureLevel(2),
+            feature_level: FeatureLevel(9),
             client_address: NodeAddress::parse("127.0.0.1:7400").ok(),
             http_address: None,
             upstream: None,
@@ -146,7 +146,7 @@ mod tests {
             needed: 2,
             live: 2,
             hash_index: Some(11),
-            feature_level: FeatureLevel::OLDEST,
+            feature_level: FeatureLevel(8),
             state_bytes: 300,
             backup: None,
             state_limit_bytes: Some(4_000),
@@ -162,8 +162,8 @@ mod tests {
         let value: Value = serde_json::from_str(&status_json(&status)).unwrap();
         assert_eq!(value["cluster_id"], "0000000000000001");
         assert_eq!(value["quorum"]["needed"], 2);
-        assert_eq!(value["feature_level"], 1);
-        assert_eq!(value["nodes"][0]["feature_level"], 2);
+        assert_eq!(value["feature_level"], 8);
+        assert_eq!(value["nodes"][0]["feature_level"], 9);
         assert_eq!(
             (&value["state_bytes"], &value["state_limit_bytes"]),
             (&json!(300), &json!(4_000))

@@ -9,8 +9,6 @@ use crate::session::refusal;
 use crate::session::request::authorize;
 use quorate_domain::command::Command;
 use quorate_domain::id::{Index, SessionId};
-use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::security::authorizer::Denied;
 use quorate_domain::security::permission::GlobalPermission;
@@ -41,10 +39,9 @@ pub(crate) fn check_again(
 }
 
 /// The session for which the cluster is to change its configuration: it may lose the right to before that is applied.
-/// `None` if there is no session, or not every member can read a command that names it.
-pub(crate) fn asked_by(view: &Machine, reader: &Reader) -> Option<SessionId> {
-    let is_read = view.configuration().feature_level() >= FeatureLevel::VIEWS;
-    (is_read && reader.session != SessionId::CLUSTER).then_some(reader.session)
+/// `None` if there is no session.
+pub(crate) fn asked_by(reader: &Reader) -> Option<SessionId> {
+    (reader.session != SessionId::CLUSTER).then_some(reader.session)
 }
 
 /// Changes the configuration of the cluster, if the reader still may do that.
@@ -59,11 +56,6 @@ pub(crate) async fn configure(
         _ => GlobalPermission::ModifySecurity,
     };
     check_again(context, reader, permission)?;
-    let cluster = context.replication.view().configuration().feature_level();
-    if command.feature_level() > cluster {
-        let text = "upgrade every node of the cluster to use this feature";
-        return Err(refused(ErrorCode::FeatureLevel, text, None));
-    }
     context.replication.propose(command, patience).await.map_err(not_proposed)
 }
 

@@ -1,16 +1,14 @@
-//! Logins to the console. From feature level 7 on, their tokens are kept apart from the versions of the rules.
+//! Logins to the console. Their tokens are kept apart from the versions of the rules.
 
 use crate::context::GatewayContext;
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, OpenRefused};
 use quorate_domain::command::{Command, SetConsoleToken};
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_protocol::ErrorCode;
 
-/// Makes the token of a principal whose password was right at the entry `seen`. None: the feature level is too low, and the
-/// token must become part of the rules.
+/// Makes the token of a principal whose password was right at the entry `seen`.
 ///
 /// # Errors
 /// [`OpenRefused`].
@@ -20,10 +18,7 @@ pub async fn log_in(
     principal: &str,
     seen: u64,
     valid_ms: u64,
-) -> Result<Option<String>, OpenRefused> {
-    if context.replication.view().configuration().feature_level() < FeatureLevel::BUDGETS {
-        return Ok(None);
-    }
+) -> Result<String, OpenRefused> {
     // An authentication handler may have accepted the name.
     if context.replication.view().configuration().password(principal).is_none() {
         let text = format!("there is no principal {principal:?}");
@@ -38,7 +33,7 @@ pub async fn log_in(
         seen,
     };
     Box::pin(propose(context, command)).await?;
-    Ok(Some(hexadecimal(&secret.reveal())))
+    Ok(hexadecimal(&secret.reveal()))
 }
 
 /// Removes the token of a hash. False: [`log_in`] has not made it.

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::configure::{configure, configured};
 use super::rules::QueryRules;
 use super::{Reader, branches, has_ended, topics};
 use crate::context::GatewayContext;
@@ -24,9 +23,7 @@ use crate::session::request::cluster::{
 };
 use crate::session::request::{authentication, authorize, locks, security, sessions, views};
 use quorate_domain::command::RecordBackup;
-use quorate_domain::command::{Command, SetAnonymous, SetPassword};
 use quorate_domain::machine::Machine;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_protocol::read::{Answer, NewPassword, Query};
 
 /// Answers a query from a state, if the reader has the permissions for it.
@@ -61,7 +58,6 @@ fn dispatch<'a>(
     left: Duration,
 ) -> BoxFuture<'a, Result<Answer, Answer>> {
     let session = reader.session;
-    let level = view.configuration().feature_level();
     let now = |answer: Result<Answer, Answer>| ready(answer).boxed();
     match query {
         Query::Ping => now(Ok(Answer::Pong)),
@@ -95,8 +91,10 @@ fn dispatch<'a>(
         }
         Query::Request(asked) => now(Err(requests::refuse_sessionless(asked))),
 
-        Query::SetAnonymous(allow) => set_anonymous(context, reader, *allow, level, left).boxed(),
-        Query::SetPassword(new) => set_password(context, reader, new, level, left).boxed(),
+        Query::SetAnonymous(allow) => {
+            security::set_anonymous(context, reader, *allow, left).boxed()
+        }
+        Query::SetPassword(new) => set_password(context, reader, new, left).boxed(),
         Query::ChangeSecurity(change) => security::change(context, reader, change, left).boxed(),
         Query::AddToken(asked) => security::add_token(context, reader, asked, left).boxed(),
         Query::RevokeLogins(asked) => {
@@ -139,9 +137,7 @@ fn dispatch<'a>(
         Query::TakeSnapshots(node) => {
             snapshots::take(context, session, node.as_deref(), left).boxed()
         }
-        Query::UpgradeCheck(level) => {
-            upgrade_check::check(context, reader, *level, view, left).boxed()
-        }
+        Query::UpgradeCheck(level) => upgrade_check::check(context, session, *level, left).boxed(),
         Query::Usage => usage::largest(context, view).boxed(),
         Query::UploadSnapshot => {
             backup_record::change(context, reader, RecordBackup::WantSnapshot, left).boxed()
@@ -149,7 +145,7 @@ fn dispatch<'a>(
         Query::ForgetBackup => {
             backup_record::change(context, reader, RecordBackup::Forget, left).boxed()
         }
-        Query::BeginBackup => backups::begin(context, reader, level, left).boxed(),
+        Query::BeginBackup => backups::begin(context, reader, left).boxed(),
         Query::BackupPart(at) => backups::part(context, session, *at).boxed(),
         Query::TransferLeadership(to) => {
             membership::transfer(context, reader, to.as_deref(), view, left).boxed()
@@ -167,36 +163,12 @@ async fn cluster_status(context: &GatewayContext, patience: Duration) -> Answer 
     Answer::ClusterStatus { json: Bytes::from(status_json(&status)) }
 }
 
-/// Changes the rules by a script, or by the older command if the cluster's feature level has no scripts.
-async fn set_anonymous(
-    context: &Arc<GatewayContext>,
-    reader: &Reader,
-    allowed: bool,
-    level: FeatureLevel,
-    patience: Duration,
-) -> Result<Answer, Answer> {
-    if level >= FeatureLevel::SECURITY {
-        return security::set_anonymous(context, reader, allowed, patience).await;
-    }
-    let command = Command::SetAnonymous(SetAnonymous { allowed });
-    let (outcome, _) = configure(context, reader, &command, patience).await?;
-    configured(outcome)
-}
-
-/// Sets a password by a script, or by the older command if the cluster's feature level has no scripts.
 async fn set_password(
     context: &Arc<GatewayContext>,
     reader: &Reader,
     new: &NewPassword,
-    level: FeatureLevel,
     patience: Duration,
 ) -> Result<Answer, Answer> {
     let hash = security::hash(context, &new.password).await?;
-    if level >= FeatureLevel::SECURITY {
-        return security::set_password(context, reader, &new.principal, hash, patience).await;
-    }
-    let principal = new.principal.clone();
-    let command = Command::SetPassword(SetPassword { principal, password: Some(hash) });
-    let (outcome, _) = configure(context, reader, &command, patience).await?;
-    configured(outcome)
+    security::set_password(context, reader, &new.principal, hash, patience).await
 }

@@ -72,7 +72,7 @@ async fn carry_out(
         change,
         by: reader.principal.to_string(),
         address: reader.address.to_string(),
-        asked_by: asked_by(&context.replication.view(), &reader),
+        asked_by: asked_by(&reader),
     });
     let (outcome, index) = configure(&context, &reader, &command, patience).await?;
     let answer = configured(outcome)?;

@@ -65,8 +65,6 @@ impl QueryRules {
             // A large state takes minutes to write.
             Query::UploadSnapshot | Query::ForgetBackup => PLAIN,
             Query::TakeSnapshots(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..PLAIN },
-            // The search may visit every topic for each view.
-            Query::UpgradeCheck(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..TOPICS },
             Query::Ping
             | Query::SessionInfo
             | Query::Sessions(_)
@@ -95,6 +93,7 @@ impl QueryRules {
             | Query::AwaitJobs(_)
             | Query::Remotes(_)
             | Query::ClusterStatus
+            | Query::UpgradeCheck(_)
             | Query::RemoveMember(_)
             | Query::TransferLeadership(_)
             | Query::DrainMember(_) => PLAIN,

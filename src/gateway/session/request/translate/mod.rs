@@ -152,13 +152,12 @@ impl ParsedCommand {
         work: impl FnOnce() -> Work,
     ) -> Result<CheckedCommand, InvalidRequest> {
         let Self { command, record, key } = self;
-        let mut feature_level = command.feature_level();
+        let feature_level = command.feature_level();
         if let Some(bytes) = record.filter(|_| key.is_none()) {
             return Ok(CheckedCommand { bytes, note: None, is_expensive: false, feature_level });
         }
         if compiling_work(&command, Prices::Current) > 0 {
-            let work = work();
-            check_compiling(&command, work).map_err(|_| too_expensive(work))?;
+            check_compiling(&command, work()).map_err(|_| too_expensive())?;
         }
         if let Command::PutBranchMapping(PutBranchMapping { branch, rows }) = &command {
             // To compile its filters may take milliseconds.
@@ -169,7 +168,6 @@ impl ParsedCommand {
         let mut bytes = command.encode();
         if let Some(key) = key {
             bytes = key.wrap(&bytes);
-            feature_level = feature_level.max(FeatureLevel::IDEMPOTENCY);
         }
         check_length(&bytes)?;
         Ok(CheckedCommand {
@@ -316,16 +314,9 @@ fn policy_in(specification: &WireSpecification) -> Option<&str> {
     specification.properties.get("REMOVAL").map(String::as_str)
 }
 
-/// The refusal of regular expressions that take too long to compile for a command that begins with `work`.
-pub(crate) fn too_expensive(work: Work) -> InvalidRequest {
-    let text = match work.refuses() {
-        true => {
-            "the regular expressions take too long to compile at feature level 7; use fewer, or raise the level to 8"
-        }
-        false => {
-            "the regular expressions would take seconds to compile; use fewer, or fewer named sets such as \\p{L}"
-        }
-    };
+/// The refusal of regular expressions that take too long to compile.
+pub(crate) fn too_expensive() -> InvalidRequest {
+    let text = "the regular expressions would take seconds to compile; use fewer, or fewer named sets such as \\p{L}";
     InvalidRequest::new(ErrorCode::TooExpensive, text)
 }
 

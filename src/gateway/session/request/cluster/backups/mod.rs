@@ -19,7 +19,6 @@ use crate::session::refusal::{self, RETRY_MS};
 use crate::session::request::reads::{Reader, refused};
 use crate::session::request::security;
 use quorate_domain::id::SessionId;
-use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::audit::AuditAct;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
@@ -32,7 +31,6 @@ const SLOT_RETRY_MS: u32 = 1_000;
 pub(in crate::session::request) async fn begin(
     context: &Arc<GatewayContext>,
     reader: &Reader,
-    level: FeatureLevel,
     patience: Duration,
 ) -> Result<Answer, Answer> {
     if reader.sessionless.is_some() || reader.session == SessionId::CLUSTER {
@@ -47,10 +45,8 @@ pub(in crate::session::request) async fn begin(
         let (code, retry_ms) = refusal::read_error(error);
         refused(code, &error.to_string(), Some(retry_ms))
     })?;
-    // Members of earlier versions cannot read a record with the newer act.
-    let act = if level >= FeatureLevel::BUDGETS { AuditAct::Backup } else { AuditAct::Members };
     let text = format!("download a backup from {}", replication.member().name);
-    security::record_as(context, reader, act, &text, patience).await?;
+    security::record_as(context, reader, AuditAct::Backup, &text, patience).await?;
 
     let source = context.supervisor.blocking("backup source", move || replication.backup_source());
     let source = source.await.map_err(not_ready)?;
