@@ -80,7 +80,7 @@ install_python() {
     command -v pip >/dev/null || debian_packages python3-pip python3-venv
     once "$QUORATE_MODULES/python" "$(python3 --version)" \
         pip install --quiet --root-user-action ignore --target "$QUORATE_MODULES/python" 'ruff==0.*' 'mypy==2.*' \
-        'paho-mqtt==2.*' 'aiomqtt==2.*' 'kubernetes-validate==1.*' 'moto[s3]==5.*' 'flask==3.*' 'flask-cors==6.*' 'xxhash==3.*' \
+        'paho-mqtt==2.*' 'aiomqtt==2.*' 'kubernetes-validate==1.*' 'moto[s3]==5.*' 'flask==3.*' 'flask-cors==6.*' 'xxhash==3.*' 'lz4==4.*' \
         'standardwebhooks==1.*' 'websockets>=15'
 }
 
