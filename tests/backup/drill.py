@@ -3,7 +3,7 @@
 
 A clone shares production's store, and all three production nodes lose their disks. The manual's commands restore an
 earlier point. Each feature is checked then, after the leader is killed, and after a second loss. Persistent sessions are
-also restored from backup files. The recipe of restore-drill.md needs unshare, iproute2 and curl.
+also restored from backup files. The recipe of verify-backup.md needs unshare, iproute2 and curl.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class Drill:
     def rehearse(self) -> None:
         """The recipe must also be safe in a shell that has production's settings."""
         folders, store = set(self.store.iterdir()), str(self.store)
-        printed = shell(self.production, manual_script("restore-drill.md"), STORE=store, QUORATE_BACKUP_URL=store)
+        printed = shell(self.production, manual_script("verify-backup.md"), STORE=store, QUORATE_BACKUP_URL=store)
         self.oracle.equal("the value in the recipe's copy", "hello", printed.splitlines()[-1])
         (identity,) = re.findall(r"cluster (\w+) +lineage", printed)
         self.oracle.equal("the recipe has asked production", False, self.first_id.startswith(identity))

@@ -1,4 +1,4 @@
-//! Backups and restores with `quorate dev`, as `docs/operate/continuous-backup.md` describes them.
+//! Backups and restores with `quorate dev`, as `docs/operate/backup.md` describes them.
 
 use std::fs::{self, File};
 use std::io::Write as _;

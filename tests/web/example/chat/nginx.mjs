@@ -9,7 +9,7 @@ export function startNginx(dir, ports) {
   mkdirSync(dir);
   const certificate = '-x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout app.key -out app.pem';
   execFileSync('openssl', ['req', ...certificate.split(' ')], { cwd: dir, stdio: 'pipe' });
-  const manual = readFileSync(new URL('../../../../docs/operate/proxies.md', import.meta.url), 'utf8');
+  const manual = readFileSync(new URL('../../../../docs/operate/web-port.md', import.meta.url), 'utf8');
   const site = /```nginx\n(.*?)```/s.exec(manual)[1]
     .replace(/10\.0\.0\.1(\d):7403/g, (_, node) => `127.0.0.1:${ports.nodes[node - 1]}`)
     .replace('10.0.0.5:443', `127.0.0.1:${ports.proxy}`)
