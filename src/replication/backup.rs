@@ -182,6 +182,13 @@ pub enum BackupError {
         /// The node's directory.
         dir: PathBuf,
     },
+    /// The directory has no record of its commit index, as in the first format.
+    #[error(
+        "{} does not record which entries after entry {entry} are committed, so the backup could lack acknowledged writes; \
+         back up the running cluster, or pass --whole-log to include all entries",
+        dir.display()
+    )]
+    Unrecorded { dir: PathBuf, entry: u64 },
     /// The file cannot be written, or is no intact backup.
     #[error(transparent)]
     File(#[from] SnapshotError),

@@ -94,6 +94,13 @@ impl BackupSource {
             if known < committed.stored_index() {
                 return Err(changing());
             }
+            // Only a snapshot vouches for these entries, and any number of acknowledged writes may follow it.
+            if extent == BackupExtent::Recorded
+                && committed.stored_index().is_none()
+                && let Some(entry) = known.filter(|_| known < replica.newest())
+            {
+                return Err(BackupError::Unrecorded { dir: dir.to_owned(), entry });
+            }
             known
         };
         if let BackupExtent::Confirmed(confirmed) = extent {

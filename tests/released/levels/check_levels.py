@@ -27,8 +27,14 @@ def check(tally: Tally, origin: RecordedCluster, expected: Json) -> None:
         origin.remove_pin()
     for name in origin.names:
         origin.run("log", "verify", name)
-    # The first format makes no backups, and its directories do not record which entries are committed.
-    origin.run("backup", "n1", "../directory.backup", "--whole-log")
+    if any((origin.directory / "n1").glob("committed*")):
+        origin.run("backup", "n1", "../directory.backup")
+    else:
+        # The first format makes no backups, and its directories do not record which entries are committed.
+        done = origin.attempt("backup", "n1", "../directory.backup")
+        found = [done.returncode != 0, "--whole-log" in done.stderr]
+        tally.equal("whether a backup that could lack writes is refused, and names the remedy", [True, True], found)
+        origin.run("backup", "n1", "../directory.backup", "--whole-log")
     sources = {"from-directory": "../directory.backup"}
     if then := expected.get("store"):
         tally.equal("the replayed store", then, without_additions(then, store.replayed(origin)))
