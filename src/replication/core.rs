@@ -241,8 +241,11 @@ impl Core {
 
     /// What the cluster waits for, if its feature level holds this node back.
     pub(crate) fn awaited_level(&self) -> Option<String> {
-        let is_held = matches!(*self.progress.borrow(), Progress::Held { .. });
-        is_held.then(|| awaited_level(self.log_state.state.view().configuration()))?
+        let view = self.log_state.state.shared_view();
+        let configuration = view.configuration();
+        // Until this node's start is applied, the state may be an old one of a cluster that has risen since.
+        let is_current = configuration.run(self.member.id).incarnation == self.member.incarnation;
+        is_current.then(|| awaited_level(configuration))?
     }
 
     /// One member's row of the status; it has addresses only if the member has sent a report.

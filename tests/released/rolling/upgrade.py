@@ -16,6 +16,7 @@ from testkit.waiting import PATIENCE_S, wait
 # In the network namespace of the test.
 PORT = 23000
 JOBS = 250
+UNSERVED_LEVEL = 7
 
 
 def hold_level(cluster: Cluster, level: int | None) -> None:
@@ -65,6 +66,7 @@ def check(cluster: Cluster, old: str, new: str, scratch: Path) -> None:
     cluster.ready()
     held, newest = (newest_level(cluster, program) for program in (old, new))
     wait(f"feature level {held}", lambda: cluster.status()["feature_level"] == held)
+    cluster.run("cluster", "upgrade-check", program=new, code=1)
     clients = [(old, "released"), (new, "new")]
     loads = [CounterLoad(program, cluster.profile, topic, scratch, cluster.names) for program, topic in clients]
     cluster.run("queues", "put", "billing", "--select", "?orders//")
@@ -93,13 +95,30 @@ def check(cluster: Cluster, old: str, new: str, scratch: Path) -> None:
     assert len(cluster.hashes()) == 1
 
 
+def check_early_upgrade(cluster: Cluster, new: str) -> None:
+    """A node that is upgraded below the served level waits, and leaves the leader's duties to the nodes that serve."""
+    hold_level(cluster, UNSERVED_LEVEL)
+    cluster.start()
+    cluster.ready()
+    cluster.stop("n1")
+    hold_level(cluster, None)
+    cluster.start("n1", program=new)
+    wait("n1 waits for the level", lambda: cluster.has_logged("the rise from feature level"))
+    term = cluster.status()["term"]
+    wait("n1 is elected", lambda: cluster.attempt("cluster", "transfer", "n1") and cluster.status()["term"] > term)
+    cluster.run("topics", "set", "brief", "1", "--add", "int64", "--property", "REMOVAL=when no updates for 1s")
+    wait("the leader removes the topic", lambda: "no topic" in cluster.attempt("topics", "get", "brief").stderr)
+    assert cluster.log("n1").count("the node is serving clients") == 1, "only its first run has served"
+    print("ok: a waiting node leaves the leadership to the others")
+
+
 def main(new: str, scratch: str, old: str) -> None:
-    cluster = Cluster(old, f"{scratch}/cluster", PORT)
-    cluster.create()
-    try:
+    with Cluster(old, f"{scratch}/cluster", PORT) as cluster:
+        cluster.create()
         check(cluster, old, new, Path(scratch))
-    finally:
-        cluster.kill()
+    with Cluster(old, f"{scratch}/early", PORT) as cluster:
+        cluster.create()
+        check_early_upgrade(cluster, new)
 
 
 if __name__ == "__main__":

@@ -283,9 +283,10 @@ fn run(context: &Context, url: &StoreUrl, woken: &mpsc::Receiver<()>, stop: &Sto
     let mut retry_pause = RETRY_PAUSES.0;
     loop {
         let (is_last, mut pause) = (context.is_finishing(), POLL_INTERVAL);
-        if context.replication.view().configuration().feature_level() < FeatureLevel::SERVED {
-            // The cluster cannot record a backup yet.
-        } else if context.replication.is_leader() && !context.replication.is_quarantined() {
+        // A cluster that waits for its feature level cannot record a backup.
+        let is_served =
+            context.replication.view().configuration().feature_level() >= FeatureLevel::SERVED;
+        if is_served && context.replication.is_leader() && !context.replication.is_quarantined() {
             let succeeded = || (retry_pause, *context.logged_at()) = (RETRY_PAUSES.0, None);
             match lead(context, url, woken, stop, succeeded) {
                 Ok(()) if context.is_finishing() => return true,
@@ -295,7 +296,7 @@ fn run(context: &Context, url: &StoreUrl, woken: &mpsc::Receiver<()>, stop: &Sto
                 }
                 Ok(()) | Err(_) => {}
             }
-        } else if is_last {
+        } else if is_served && is_last {
             let store = Store::at(url, &access(&context.backup));
             return store.is_ok_and(|store| {
                 Uploader::complete(context, &store.until(stop.clone())).is_ok()
