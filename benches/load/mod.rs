@@ -5,6 +5,7 @@ use quorate::domain::command::entry::{Payload, Proposal};
 use quorate::domain::command::{AddTopic, Command, OpenSession, Update};
 use quorate::domain::id::{NodeId, Origin, SessionId, TopicId};
 use quorate::domain::machine::Machine;
+use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::topic::path::TopicPath;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::domain::topic::value::TypedValue;
@@ -23,8 +24,12 @@ pub(crate) struct Load {
 impl Load {
     /// A machine with the session and so many topics, and the load that continues there.
     pub(crate) fn with_topics(count: u64) -> (Machine, Self) {
-        let mut machine = Machine::new();
-        let open = Command::OpenSession(OpenSession::plain(SESSION, NodeId(1), 1));
+        let mut machine = Machine::at_level(FeatureLevel::NEWEST);
+        let roles = vec!["ADMINISTRATOR".to_owned()];
+        let open = Command::OpenSession(OpenSession {
+            roles,
+            ..OpenSession::plain(SESSION, NodeId(1), 1)
+        });
         let proposals = vec![Proposal { origin: Origin::default(), command: open.encode() }];
         machine.apply(1, &Payload { proposals, ..Payload::default() });
         let mut load = Self { entries: 1, requests: 0, random: 1 };
