@@ -180,7 +180,7 @@ impl fmt::Display for Fault {
             Self::Byte(byte) => write!(formatter, "it has the byte {byte:#04x}"),
             Self::Malformed => formatter.write_str("it has invalid bytes, or the character U+FFFD"),
             Self::Nul => formatter.write_str(
-                "it has a NUL character, which suggests UTF-16 without a byte order mark, or UTF-32",
+                "it has a NUL character, so it is damaged, UTF-32, or UTF-16 without a byte order mark",
             ),
         }
     }
