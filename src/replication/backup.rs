@@ -175,7 +175,7 @@ pub enum BackupError {
     },
     /// Nothing is known to be committed.
     #[error(
-        "{} has no entries that are known to be committed; a running node records its commit index every 5 s",
+        "{} has no entries that are known to be committed; back up the running cluster, or pass --whole-log to include all entries",
         dir.display()
     )]
     NothingCommitted {

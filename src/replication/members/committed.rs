@@ -131,11 +131,16 @@ impl CommittedFile {
         supervisor: Supervisor,
         mut stop: StopSignal,
     ) {
+        let loaded = applied.last().map(|last| last.index);
         loop {
             let stops = tokio::time::timeout(STORE_EVERY, stop.stopped()).await.is_ok();
+            // A first record of the loaded snapshot would tell a backup that nothing after that snapshot was committed.
+            let is_known = self.stored.is_some() || applied.last().map(|last| last.index) > loaded;
             let (applied, log) = (applied.clone(), log.clone());
             let noting = move || {
-                self.note_newest(&applied, &log);
+                if is_known {
+                    self.note_newest(&applied, &log);
+                }
                 self
             };
             match supervisor.blocking("committed file", noting).await {

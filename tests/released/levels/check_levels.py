@@ -30,7 +30,11 @@ def check(tally: Tally, origin: RecordedCluster, expected: Json) -> None:
     if any((origin.directory / "n1").glob("committed*")):
         origin.run("backup", "n1", "../directory.backup")
     else:
-        # The first format makes no backups, and its directories do not record which entries are committed.
+        # The first format makes no backups, and its directories do not record which entries are committed. A start without a
+        # quorum does not reveal that either.
+        origin.start("n1")
+        origin.until(lambda: origin.has_logged("Q-002") and "joining" in origin.monitoring("status"))
+        origin.stop("n1")
         done = origin.attempt("backup", "n1", "../directory.backup")
         found = [done.returncode != 0, "--whole-log" in done.stderr]
         tally.equal("whether a backup that could lack writes is refused, and names the remedy", [True, True], found)
