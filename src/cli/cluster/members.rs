@@ -139,10 +139,13 @@ impl Access<'_> {
         }
     }
 
-    /// Whether the cluster is known to have a feature level that is too low to serve.
+    /// Whether the cluster is known to have a feature level that is too low to serve, and no node of an older release that does.
     pub(super) async fn is_held(self) -> bool {
-        let level = self.status().await.ok().and_then(|it| it.get("feature_level")?.as_u64());
+        let Ok(status) = self.status().await else { return false };
+        let level = status.get("feature_level").and_then(Value::as_u64);
+        let mut nodes = status.get("nodes").and_then(Value::as_array).into_iter().flatten();
         level.is_some_and(|level| level < FeatureLevel::SERVED.0.into())
+            && !nodes.any(|node| node.get("state").and_then(Value::as_str) == Some("ready"))
     }
 }
 

@@ -134,7 +134,7 @@ impl ContinuousBackup {
     /// Uploads the remaining entries, for as long as that makes progress. Returns the reason if a leader has failed to do so.
     /// A node that stops because of a fault is not `patient`.
     pub(crate) async fn finish(mut self, patient: bool) -> Result<(), String> {
-        let leads = self.context.replication.is_leader();
+        let leads = self.context.replication.is_leader() && self.context.is_served();
         let patience = if leads && patient { FINAL_PATIENCE } else { FOLLOWER_PATIENCE };
         self.context.is_finishing.store(true, Ordering::Relaxed);
         let _has_ended = self.wake.try_send(());
@@ -211,6 +211,11 @@ impl Context {
         self.replication.view().configuration().backup()
     }
 
+    /// A cluster that waits for its feature level cannot record a backup.
+    fn is_served(&self) -> bool {
+        self.replication.view().configuration().feature_level() >= FeatureLevel::SERVED
+    }
+
     pub(in crate::archive) fn count_upload(&self, bytes: u64) {
         self.uploaded_bytes.fetch_add(bytes, Ordering::Relaxed);
         metrics::backup_uploaded(bytes);
@@ -283,9 +288,7 @@ fn run(context: &Context, url: &StoreUrl, woken: &mpsc::Receiver<()>, stop: &Sto
     let mut retry_pause = RETRY_PAUSES.0;
     loop {
         let (is_last, mut pause) = (context.is_finishing(), POLL_INTERVAL);
-        // A cluster that waits for its feature level cannot record a backup.
-        let is_served =
-            context.replication.view().configuration().feature_level() >= FeatureLevel::SERVED;
+        let is_served = context.is_served();
         if is_served && context.replication.is_leader() && !context.replication.is_quarantined() {
             let succeeded = || (retry_pause, *context.logged_at()) = (RETRY_PAUSES.0, None);
             match lead(context, url, woken, stop, succeeded) {
