@@ -2,6 +2,7 @@
 
 import json
 import sys
+import time
 from pathlib import Path
 
 import store
@@ -10,9 +11,11 @@ from recorded import RecordedCluster, restore, running, unpack
 
 from testkit.exact_json import Json
 from testkit.reporting import Tally, empty_directory, say
+from testkit.waiting import wait
 
 HERE = Path(__file__).resolve().parent
 USAGE = 2
+COMMIT_RECORD_INTERVAL_S = 5
 
 
 def pin_is_refused(tally: Tally, cluster: RecordedCluster) -> None:
@@ -32,9 +35,11 @@ def check(tally: Tally, origin: RecordedCluster, expected: Json) -> None:
     else:
         # The first format makes no backups, and its directories do not record which entries are committed. A start without a
         # quorum does not reveal that either.
-        origin.start("n1")
-        origin.until(lambda: origin.has_logged("Q-002") and "joining" in origin.monitoring("status"))
-        origin.stop("n1")
+        with origin:
+            origin.start("n1")
+            wait("n1 has loaded its state", lambda: "cluster_id" in origin.monitoring("/status"))
+            time.sleep(COMMIT_RECORD_INTERVAL_S + 1)
+            origin.stop("n1")
         done = origin.attempt("backup", "n1", "../directory.backup")
         found = [done.returncode != 0, "--whole-log" in done.stderr]
         tally.equal("whether a backup that could lack writes is refused, and names the remedy", [True, True], found)
