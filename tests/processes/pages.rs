@@ -272,8 +272,7 @@ fn follow_beside_a_cluster(page: &str) -> usize {
 
 #[test]
 fn the_examples_of_loading_print_what_the_page_shows() {
-    let pages = pages(&["docs/guides/loading.md", "docs/guides/csv.md"]);
-    assert!(follow_beside_a_cluster(&pages) >= 13);
+    assert!(follow_beside_a_cluster(&page("docs/guides/loading.md")) >= 13);
 }
 
 #[test]
