@@ -41,8 +41,8 @@ def check(tally: Tally, origin: RecordedCluster, expected: Json) -> None:
             time.sleep(COMMIT_RECORD_INTERVAL_S + 1)
             origin.stop("n1")
         done = origin.attempt("backup", "n1", "../directory.backup")
-        found = [done.returncode != 0, "--whole-log" in done.stderr]
-        tally.equal("whether a backup that could lack writes is refused, and names the remedy", [True, True], found)
+        refused = [done.returncode != 0, "--whole-log" in done.stderr]
+        tally.equal("whether a backup that could lack writes is refused, and names the remedy", [True, True], refused)
         origin.run("backup", "n1", "../directory.backup", "--whole-log")
     sources = {"from-directory": "../directory.backup"}
     if then := expected.get("store"):
