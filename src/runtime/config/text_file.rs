@@ -248,8 +248,8 @@ mod tests {
             (b"a\0b\0", "", "a", "line 1 is not UTF-8: it has a NUL"),
             (b"\xff\xfea\0\n\0b", "", "a\n", "line 2 is not UTF-16LE: it has invalid bytes"),
             (b"\xff\xfe\0\xd8a\0", "", "", "line 1 is not UTF-16LE: it has invalid bytes"),
-            (b"\xff\xfe\0\0a\0\0\0", "", "", "or UTF-32"),
-            (b"\0\0\xfe\xff\0\0\0a", "", "", "or UTF-32"),
+            (b"\xff\xfe\0\0a\0\0\0", "", "", "damaged, UTF-32, or"),
+            (b"\0\0\xfe\xff\0\0\0a", "", "", "damaged, UTF-32, or"),
             (b"a\nK\xf6\n", "shift_jis", "a\nK", "line 2 is not Shift_JIS"),
         ] {
             let (text, error) = read(bytes, label);
