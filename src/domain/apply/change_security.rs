@@ -200,6 +200,7 @@ impl ChangeSecurity {
         if configuration.security().version() != expected {
             return Err(Rejection::ConfigurationConflict);
         }
+        let before = configuration.security().clone();
         configuration.change_security(Revision {
             id,
             version: expected + 1,
@@ -209,8 +210,22 @@ impl ChangeSecurity {
             replaces,
             script: Arc::from(script),
         })?;
+        if context.rules.new_password_ends_console_logins {
+            end_console_logins(before.store(), configuration);
+        }
         effects.push(Effect::Configuration);
         Ok(Outcome::Done)
+    }
+}
+
+/// Ends the console logins of principals whose password has changed. Whoever knew the former one may have made them.
+fn end_console_logins(before: &SecurityStore, configuration: &mut Configuration) {
+    let logins = before.console_tokens().iter();
+    let principals: BTreeSet<&str> = logins.map(|(_, token)| token.principal.as_str()).collect();
+    for name in principals {
+        if before.principal(name).map(|it| it.password.as_str()) != configuration.password(name) {
+            configuration.console_tokens_mut().remove_of(name);
+        }
     }
 }
 

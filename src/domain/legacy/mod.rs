@@ -142,6 +142,9 @@ pub struct Rules {
     pub ended_wills_keep_principal: bool,
     /// A command can have an idempotency key. Earlier such a command is undecodable.
     pub accepts_request_keys: bool,
+
+    /// A new password ends the console logins of its principal. Earlier they last until they expire.
+    pub new_password_ends_console_logins: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -220,6 +223,8 @@ impl Rules {
             late_wills_are_superseded: level >= FAIR_SHARES.0,
             ended_wills_keep_principal: level >= FAIR_SHARES.0,
             accepts_request_keys: level >= FAIR_SHARES.0,
+
+            new_password_ends_console_logins: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

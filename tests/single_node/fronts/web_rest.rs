@@ -505,6 +505,17 @@ async fn the_console_logs_in_by_a_cookie() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_password_ends_the_console_login() {
+    let node = Node::start().await;
+    let (admin, web) = (node.client().await, Web::of(&node).await);
+    let cookie = web.log_in().await;
+    assert_eq!(web.ask_with("PUT /v1/topics/a", &[&cookie], "1").await.status, 201);
+    let script = r#"set password "admin" "another one""#;
+    soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
+    assert_eq!(web.ask_with("PUT /v1/topics/a", &[&cookie], "2").await.status, 401);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cookie_is_secure_behind_a_proxy_that_encrypts() {
     let node = Node::start().await;
     let proxy = WebAddress::parse("https://n1.example").unwrap();

@@ -89,6 +89,8 @@ scenarios! {
     wills::late_wills_are_superseded, 8: true => false;
     wills::ended_wills_keep_principal, 8: None => Some("ann".to_owned());
     topics::accepts_request_keys, 8: Some(Rejection::Undecodable) => None;
+
+    rights::new_password_ends_console_logins, 9: [true, true] => [true, false];
 }
 
 #[test]

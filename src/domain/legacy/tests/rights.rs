@@ -12,6 +12,7 @@ use crate::constraint::Constraint;
 use crate::id::SessionId;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
+use crate::security::store::Token;
 use crate::session::profile::ProfileChange;
 use crate::topic::specification::TopicType;
 
@@ -20,6 +21,17 @@ pub(super) fn security_changes_are_revisions(fixture: &mut Fixture) -> [u64; 2] 
     [Command::SetAnonymous(SetAnonymous { allowed: true }), password("a")].map(|command| {
         fixture.must(SessionId::CLUSTER, command);
         fixture.machine.configuration().security().version()
+    })
+}
+
+/// Returns whether a console login is left after a change of other rules, and after a change of its password.
+pub(super) fn new_password_ends_console_logins(fixture: &mut Fixture) -> [bool; 2] {
+    fixture.must(SessionId::CLUSTER, password("a"));
+    let token = Token { principal: "ann".into(), until_ms: u64::MAX };
+    fixture.machine.configuration_mut().console_tokens_mut().insert("hash".to_owned(), token);
+    [Command::SetAnonymous(SetAnonymous { allowed: true }), password("b")].map(|command| {
+        fixture.must(SessionId::CLUSTER, command);
+        fixture.machine.configuration().security().store().is_console_token("hash")
     })
 }
 

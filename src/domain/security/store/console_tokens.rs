@@ -54,7 +54,7 @@ impl ConsoleTokens {
         self.remove_all(hashes);
     }
 
-    pub(super) fn remove_of(&mut self, principal: &str) {
+    pub(crate) fn remove_of(&mut self, principal: &str) {
         self.remove_all(self.hashes_of(principal).cloned().collect());
     }
 
