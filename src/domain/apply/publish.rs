@@ -243,8 +243,8 @@ pub(super) fn append(
 
 /// The time that the next event of a time series has at least.
 pub(super) fn least_time_ms(topic: &Topic, context: &Context) -> u64 {
-    let now_ms = context.rules.series_ignore_far_future.then_some(context.wall_time_ms);
-    topic.series().map_or(0, |series| series.least_time_ms(now_ms))
+    let bound_ms = context.wall_time_ms.saturating_add(context.rules.series_ahead_ms_max());
+    topic.series().map_or(0, |series| series.least_time_ms(bound_ms))
 }
 
 /// The headers of an event, and those of its publisher with other names. None is an event for a transient value.

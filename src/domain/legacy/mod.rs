@@ -145,6 +145,8 @@ pub struct Rules {
 
     /// A new password ends the console logins of its principal. Earlier they last until they expire.
     pub new_password_ends_console_logins: bool,
+    /// An event that is over a minute ahead of the clock does not bind later events. Earlier that takes more than a day.
+    pub series_ignore_near_future: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -225,6 +227,18 @@ impl Rules {
             accepts_request_keys: level >= FAIR_SHARES.0,
 
             new_password_ends_console_logins: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            series_ignore_near_future: level >= FeatureLevel::SAFE_DEFAULTS.0,
+        }
+    }
+
+    /// How far an event's time can be ahead of the clock and still bind later events. Beyond that, it is taken for a mistake.
+    pub(crate) fn series_ahead_ms_max(&self) -> u64 {
+        if self.series_ignore_near_future {
+            60_000
+        } else if self.series_ignore_far_future {
+            24 * 60 * 60 * 1_000
+        } else {
+            u64::MAX
         }
     }
 

@@ -91,6 +91,7 @@ scenarios! {
     topics::accepts_request_keys, 8: Some(Rejection::Undecodable) => None;
 
     rights::new_password_ends_console_logins, 9: [true, true] => [true, false];
+    topics::series_ignore_near_future, 9: Some(Rejection::EventTooEarly) => None;
 }
 
 #[test]

@@ -24,14 +24,24 @@ pub(super) fn policies_count_only_readers(fixture: &mut Fixture) -> usize {
 
 /// Appends an event of the present after one that is a year ahead.
 pub(super) fn series_ignore_far_future(fixture: &mut Fixture) -> Option<Rejection> {
-    const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
+    append_after_one_ahead(fixture, 365 * 24 * HOUR_MS)
+}
+
+/// Appends an event with the present time after one from a wrong time zone.
+pub(super) fn series_ignore_near_future(fixture: &mut Fixture) -> Option<Rejection> {
+    append_after_one_ahead(fixture, 2 * HOUR_MS)
+}
+
+const HOUR_MS: u64 = 60 * 60 * 1_000;
+
+fn append_after_one_ahead(fixture: &mut Fixture, ahead_ms: u64) -> Option<Rejection> {
     fixture.add("a", with(TopicType::String, &[("TIME_SERIES", "true")]));
     let now_ms = fixture.machine.wall_time_ms();
     let append = |at_ms| {
         let timestamp_ms = Some(at_ms);
         Command::AppendEvent(AppendEvent { path: path("a"), value: string("x"), timestamp_ms })
     };
-    fixture.must(ONE, append(now_ms + YEAR_MS));
+    fixture.must(ONE, append(now_ms + ahead_ms));
     fixture.attempt(ONE, append(now_ms))
 }
 

@@ -14,8 +14,6 @@ use crate::topic::value::{TypedValue, own};
 
 /// Estimated memory of an event beside its value and author.
 const EVENT_BYTES: usize = 160;
-/// An event whose time is further ahead of the cluster's clock does not bind later ones: a wrong year, or a wrong clock.
-const AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 /// Newest events among which one that binds is looked for. If there is none, the series is about the future.
 const LOOKED_BACK: usize = 1_000;
 /// No series gets as far.
@@ -131,9 +129,8 @@ impl Series {
         self.events.last()
     }
 
-    /// The time that the next event has at least. Events that are far ahead of `wall_time_ms` do not count; without it, all do.
-    pub(crate) fn least_time_ms(&self, wall_time_ms: Option<u64>) -> u64 {
-        let bound_ms = wall_time_ms.map_or(u64::MAX, |now_ms| now_ms.saturating_add(AHEAD_MS_MAX));
+    /// The time that the next event has at least. Events with a time after `bound_ms` do not count.
+    pub(crate) fn least_time_ms(&self, bound_ms: u64) -> u64 {
         let mut newest = self.events.iter().rev().take(LOOKED_BACK).map(|event| event.timestamp_ms);
         newest.find(|time_ms| *time_ms <= bound_ms).unwrap_or(0)
     }
