@@ -215,14 +215,6 @@ impl Requester {
         view.topic_at(path).map(Topic::topic_type)
     }
 
-    /// Whether the cluster can store idempotency keys for the requester.
-    pub(crate) fn can_use_keys(&self) -> bool {
-        let view = self.context.gateway.replication.view();
-        let session =
-            self.caller.admitted.get().and_then(|admitted| view.session(admitted.session));
-        session.is_none_or(|session| !session.principal().is_empty())
-    }
-
     /// The digests of an idempotency key of the requester's principal.
     pub(crate) fn key_for(&self, key: &[u8], request: &[&[u8]]) -> Result<RequestKey, Problem> {
         let view = self.context.gateway.replication.view();

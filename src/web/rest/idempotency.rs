@@ -4,12 +4,11 @@ use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 
 use crate::pool::{CommandAnswer, Requester};
 use crate::problem::Problem;
-use crate::rest::TOPICS;
 use quorate_domain::outcome::Outcome;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::Reply;
 
-const KEY: &str = "idempotency-key";
+pub(super) const KEY: &str = "idempotency-key";
 const REPLAYED: &str = "idempotent-replayed";
 
 /// Gives the requester's commands the key of this request, if it has one. The digest covers the request and not its command,
@@ -23,13 +22,8 @@ pub(super) async fn adopt_key(
 ) -> Result<(), Problem> {
     let mut keys = headers.get_all(KEY).iter().map(HeaderValue::as_bytes);
     let Some(key) = keys.next() else { return Ok(()) };
-    // Released programs may send the header, which had no effect. None of them posts to a topic.
-    let is_message = method == Method::POST && uri.path().starts_with(TOPICS);
     // The session may have ended while the body arrived.
     requester.open().await?;
-    if !is_message && !requester.can_use_keys() {
-        return Ok(());
-    }
     if keys.next().is_some() {
         return Err(Problem::new(
             ErrorCode::InvalidKey,

@@ -31,7 +31,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -43,6 +43,7 @@ use tokio::time::Instant;
 use crate::pool::{Requester, Upload};
 use crate::problem::Problem;
 use crate::{WebContext, unread};
+use quorate_domain::work_queue::{AT_HEADER, DELAY_HEADER};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::memory::LARGE_BYTES;
@@ -72,7 +73,29 @@ pub(crate) fn routes() -> Router<Arc<WebContext>> {
         .route("/v1/logout", post(log_in::log_out))
         .route("/openapi.json", get(|| async { json_text(DESCRIPTION) }))
         .layer(from_fn(body_encoding::decompress))
+        .layer(from_fn(refuse_unused_headers))
         .layer(from_fn(without_dialog))
+}
+
+/// Refuses a write with a key, a delay or a condition that its route would ignore, because the sender relies on it.
+async fn refuse_unused_headers(request: Request, next: Next) -> Result<Response, Problem> {
+    let (method, path) = (request.method(), request.uri().path());
+    let has = |name: &str| !method.is_safe() && request.headers().contains_key(name);
+    let is_of_topic = path.starts_with(TOPICS);
+    if has(idempotency::KEY) && !is_of_topic && path != "/v1/transactions" {
+        let text = "only a transaction or a write to one topic takes the header Idempotency-Key; remove it, or, for \
+                    /v1/updates, put the field key into each line";
+        return Err(Problem::new(ErrorCode::InvalidKey, text));
+    }
+    if (has(DELAY_HEADER) || has(AT_HEADER)) && !(is_of_topic && method == Method::POST) {
+        let text = "only POST to one topic takes a delay as an HTTP header, so use that";
+        return Err(Problem::new(ErrorCode::InvalidDelay, text));
+    }
+    if (has("if-match") || has("if-none-match")) && path == "/v1/updates" {
+        let text = "/v1/updates has no conditional headers; use PUT or a transaction";
+        return Err(Problem::new(ErrorCode::InvalidConstraint, text));
+    }
+    Ok(next.run(request).await)
 }
 
 /// A browser that is asked for a password opens a dialog, even if a script has sent the request. So a script

@@ -100,9 +100,6 @@ pub(super) async fn write(
         let text = "a value cannot be set in parts: send the whole value, without Content-Range";
         return Err(Problem::new(ErrorCode::IncompatibleValue, text));
     }
-    if method == Method::PUT && delay_headers(&headers).next().is_some() {
-        return Err(Problem::new(ErrorCode::InvalidDelay, "PUT stores no headers, so use POST"));
-    }
     let parameters = Parameters::read(uri.query(), &["type"])?;
     let named = parameters.one::<String>("type")?.map(|name| topic_type(&name)).transpose()?;
     let claim = Claim::of(named, &headers);

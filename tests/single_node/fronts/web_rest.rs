@@ -530,6 +530,35 @@ async fn the_cookie_is_secure_behind_a_proxy_that_encrypts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_delay_or_condition_that_cannot_be_honoured_is_refused() {
+    let node = Node::start().await;
+    let web = Web::of(&node).await;
+    let (line, steps) = (r#"{"path":"a","value":1}"#, r#"{"steps":[{"publish":"a","value":1}]}"#);
+    let (key, delay) = ("Idempotency-Key: order-91", "quorate-delay: 2h");
+    for (request, header, body, code) in [
+        ("POST /v1/updates", key, line, 327),
+        ("DELETE /v1/topics?select=a", key, "", 327),
+        ("POST /v1/queues/q/settle", key, "{}", 327),
+        ("POST /v1/updates", delay, line, 738),
+        ("POST /v1/transactions", delay, steps, 738),
+        ("PUT /v1/topics/a", "quorate-at: 2030-01-01T00:00:00Z", "1", 738),
+        ("POST /v1/updates", "If-None-Match: *", line, 310),
+    ] {
+        let answer = web.ask_with(request, &[ADMIN, header], body).await;
+        assert_eq!(
+            (answer.status, &answer.json()["code"]),
+            (400, &json!(code)),
+            "{request} {header}"
+        );
+    }
+    let script = r#"allow anonymous connections ["ADMINISTRATOR"]"#;
+    soon(node.client().await.change_security(script, ScriptOptions::default())).await.unwrap();
+    let anonymous = web.ask_with("PUT /v1/topics/a", &[key], "1").await;
+    assert_eq!((anonymous.status, &anonymous.json()["code"]), (400, &json!(327)));
+    assert_eq!(web.ask_with("GET /v1/topics/a", &[ADMIN, key], "").await.status, 404);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_description_names_every_route() {
     let node = Node::start().await;
     let description = Web::of(&node).await.ask_with("GET /openapi.json", &[], "").await.json();
