@@ -258,7 +258,7 @@ impl Connection {
                     self.timers.collect(self.front.grouping.end_of_group(now, now_ms));
                 }
                 self.timers.limit(publish_rate::record(&self.front, &self.session, now));
-                self.session.count_write(now);
+                self.session.count_message(now);
                 self.session.activity().messages_received.add(1);
             }
             self.conversation.take(packet, &view, now_ms, &mut self.socket.output)?;

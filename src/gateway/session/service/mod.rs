@@ -79,6 +79,8 @@ pub struct Session {
     /// `None` if the node has no local log, or the client cannot use one.
     local: Option<Box<LocalPart>>,
     rate_limiter: RateLimiter,
+    /// Its front counts messages towards the publish rate as it reads them.
+    are_messages_counted: bool,
     /// The end of the wait after a write over the rate of the principal.
     limited_until: Option<Instant>,
     /// Index of the newest command that has been answered.
@@ -153,6 +155,7 @@ impl Session {
             commands,
             local,
             rate_limiter: RateLimiter::default(),
+            are_messages_counted: false,
             limited_until,
             answered: Index::default(),
             reads: ReadPermits {

@@ -59,9 +59,15 @@ impl PublishRates {
 }
 
 impl Session {
-    /// Counts a write against the rate of the principal; see [`held_until`](Self::held_until). The session does so itself
-    /// for all commands except MQTT messages, whose front reads ahead of the commands that it submits.
-    pub fn count_write(&mut self, now: Instant) {
+    /// Counts a message that the front has read, for a front that reads ahead of the commands that it submits. The session then
+    /// no longer counts the commands for messages.
+    pub fn count_message(&mut self, now: Instant) {
+        self.are_messages_counted = true;
+        self.count_write(now);
+    }
+
+    /// Counts a write against the rate of the principal; see [`held_until`](Self::held_until).
+    fn count_write(&mut self, now: Instant) {
         let Some(rate) = rate_of(&self.context, self.entitlement) else { return };
         self.limited_until = self.context.permits.publish_rates.record(&self.principal, rate, now);
         if self.limited_until.is_some() {
@@ -72,7 +78,10 @@ impl Session {
     /// Counts the writes of a command, and the work of compiling its expressions.
     pub(super) fn count_command(&mut self, command: &Command, work: usize, now: Instant) {
         if rate_of(&self.context, self.entitlement).is_some() {
-            (0..writes(command) + work / WORK_PER_WRITE).for_each(|_| self.count_write(now));
+            let is_message =
+                matches!(command, Command::PublishMessage(_) | Command::AddMessageTopic(_));
+            let writes = if is_message && self.are_messages_counted { 0 } else { writes(command) };
+            (0..writes + work / WORK_PER_WRITE).for_each(|_| self.count_write(now));
         }
     }
 
@@ -92,10 +101,6 @@ pub(super) fn rate_of(context: &GatewayContext, entitlement: Entitlement) -> Opt
 }
 
 fn writes(command: &Command) -> usize {
-    // The MQTT front has counted the packet.
-    if matches!(command, Command::PublishMessage(_) | Command::AddMessageTopic(_)) {
-        return 0;
-    }
     match command.target() {
         Target::Nothing
         | Target::Copies(_)
