@@ -96,8 +96,9 @@ impl Parameters {
     /// The parameters `read` and `at_least`.
     pub(super) fn freshness(&self) -> Result<(Level, Option<Index>), Problem> {
         let level = match self.one::<String>("read")?.as_deref() {
-            None | Some("local") => Level::Local,
-            Some("linearizable") => Level::Linearizable,
+            Some("local") => Level::Local,
+            // HTTP has no session that could remember the caller's writes through other nodes.
+            None | Some("linearizable") => Level::Linearizable,
             Some(other) => {
                 let text =
                     format!("the parameter read must be local or linearizable, not {other:?}");
