@@ -63,7 +63,11 @@ func (r *registers) record(topic string, client int, began time.Duration, it ope
 // read records a read, and returns the value and its ETag.
 func (r *registers) read(topic string, client int, kind string, by sender) (int, string) {
 	began := now()
-	a := by("GET", "topics/"+topic+map[string]string{"read": "?read=linearizable"}[kind], "")
+	query := "?read=local"
+	if kind == "read" {
+		query = ""
+	}
+	a := by("GET", "topics/"+topic+query, "")
 	value, _ := strconv.Atoi(string(a.body))
 	if a.status == 200 || a.status == 404 {
 		r.record(topic, client, began, operation{kind: kind, value: value, outcome: "done"})

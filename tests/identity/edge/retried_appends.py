@@ -243,7 +243,7 @@ class Reads(HttpCase):
     def test_another_node_includes_a_write(self) -> None:
         for value in range(12):
             version = self.send("PUT topics/fresh", value, node=NAMES[value % NODES]).body["index"]
-            option = f"at_least={version}" if value % 2 else "read=linearizable"
+            option = f"read=local&at_least={version}" if value % 2 else ""
             other = NAMES[(value + 1) % NODES]
             self.assertEqual(self.send(f"GET topics/fresh?{option}", node=other).body, value)
             listed = self.send(f"GET topics?select=fresh&{option}", node=other).body
@@ -267,7 +267,7 @@ class Reads(HttpCase):
         self.send("PUT topics/lone", 1)
         self.addCleanup(self.start, "n2", "n3")
         self.nodes.kill("n2", "n3")
-        self.assertIn(self.send_once("GET topics/lone?read=linearizable").status, (503, 504))
+        self.assertIn(self.send_once("GET topics/lone").status, (503, 504))
 
 
 class Retries(HttpCase):
