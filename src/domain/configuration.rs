@@ -66,7 +66,8 @@ pub struct ClusterIdentity {
 
 impl Default for Configuration {
     fn default() -> Self {
-        let security = VersionedStore::default();
+        let mut security = VersionedStore::default();
+        security.follow_level(Rules::of(FeatureLevel::default()));
         Self {
             identity: None,
             members: Members::default(),
@@ -300,12 +301,20 @@ impl Configuration {
     /// Raises the cluster's feature level to the one that all members can read, if that is higher.
     pub(crate) fn raise_feature_level(&mut self) {
         let common = self.members.iter().map(|(node, _)| self.run(node).feature_level).min();
-        self.feature_level = self.feature_level.max(common.unwrap_or_default());
+        self.restore_feature_level(self.feature_level.max(common.unwrap_or_default()));
     }
 
     /// Sets the level of a restored state or a new cluster.
     pub(crate) fn restore_feature_level(&mut self, level: FeatureLevel) {
         self.feature_level = level;
+        self.security.follow_level(Rules::of(level));
+    }
+
+    /// Makes hosts and the machine check all permissions again. The rules must have a revision, because snapshots store the
+    /// count only then.
+    pub(crate) fn count_change_of_rights(&mut self) {
+        self.security.count_change_of_rights();
+        self.security_hash = hash_of(&self.security);
     }
 
     /// Changes the security store of a cluster whose members cannot all read its revisions.
@@ -351,6 +360,7 @@ impl Configuration {
     /// Sets the security store of a restored state.
     pub(crate) fn restore_security(&mut self, security: VersionedStore) {
         self.security = security;
+        self.security.follow_level(Rules::of(self.feature_level));
         self.security_hash = hash_of(&self.security);
     }
 

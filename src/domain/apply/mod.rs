@@ -66,6 +66,7 @@ pub(super) mod remove_view;
 pub(super) mod replace_hashes;
 pub(super) mod resume_session;
 pub(super) mod revoke_logins;
+pub(super) mod rise_of_level;
 pub(super) mod select;
 pub(super) mod set_anonymous;
 pub(super) mod set_by_path;

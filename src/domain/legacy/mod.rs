@@ -147,6 +147,8 @@ pub struct Rules {
     pub new_password_ends_console_logins: bool,
     /// An event that is over a minute ahead of the clock does not bind later events. Earlier that takes more than a day.
     pub series_ignore_near_future: bool,
+    /// All safeguards apply. Earlier only those do that the rules enable.
+    pub safeguards_always_apply: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -228,6 +230,7 @@ impl Rules {
 
             new_password_ends_console_logins: level >= FeatureLevel::SAFE_DEFAULTS.0,
             series_ignore_near_future: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            safeguards_always_apply: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

@@ -111,7 +111,7 @@ permissions! {
 }
 
 permissions! {
-    /// A rule that closes a way in which a user could exceed their rights. Programs of earlier releases may depend on that way.
+    /// A rule that closes a way in which a user could exceed their rights. Before feature level 9, each one is optional.
     Safeguard,
     /// A set of safeguards.
     Safeguards;

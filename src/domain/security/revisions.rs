@@ -9,6 +9,7 @@ use super::logins::Logins;
 use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
 use super::store::{ConsoleTokens, SecurityStore};
 use crate::id::Index;
+use crate::legacy::Rules;
 use crate::limits;
 
 /// One change.
@@ -100,6 +101,21 @@ impl VersionedStore {
 
     pub(crate) fn console_tokens_mut(&mut self) -> &mut ConsoleTokens {
         Arc::make_mut(&mut self.store).console_tokens_mut()
+    }
+
+    /// Takes the rules of the cluster's feature level.
+    pub(crate) fn follow_level(&mut self, rules: &Rules) {
+        let are_optional = !rules.safeguards_always_apply;
+        for store in [&mut self.store, &mut self.base] {
+            if store.are_safeguards_optional != are_optional {
+                Arc::make_mut(store).are_safeguards_optional = are_optional;
+            }
+        }
+    }
+
+    /// Counts a change of the permissions of roles that no script has made.
+    pub(crate) fn count_change_of_rights(&mut self) {
+        self.rights_version = self.rights_version.wrapping_add(1);
     }
 
     /// Takes the quotas of other rules, without a new version.

@@ -23,7 +23,6 @@ use crate::pool::Upload;
 use crate::problem::Problem;
 use crate::rest::{json, whole};
 use quorate_domain::id::{Index, SessionId};
-use quorate_domain::security::permission::Safeguard;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::security::script::Statement;
 use quorate_domain::security::store::SecurityStore;
@@ -95,7 +94,7 @@ pub(super) async fn ticket(
     let shown = check(&context, &client, &credentials, taken).await?;
     if user.is_none() {
         let view = gateway.replication.view();
-        check_own_ticket(view.configuration().security().store(), &shown.roles, is_null)?;
+        check_own_ticket(view.configuration().security().store(), &shown.roles)?;
     }
     let principal = match &user {
         Some(user) => Some(user.identify(&context, &shown).await?.principal),
@@ -114,18 +113,12 @@ pub(super) async fn ticket(
 
 /// Checks a request for a ticket with the caller's own permissions. From a backend, such a request may stand for a user that it
 /// failed to find, whose browser must not receive the backend's permissions.
-fn check_own_ticket(store: &SecurityStore, roles: &[String], is_null: bool) -> Result<(), Problem> {
+fn check_own_ticket(store: &SecurityStore, roles: &[String]) -> Result<(), Problem> {
     let has_ticket_roles = |role: &str| !store.ticket_roles(role).is_empty();
     // An included role passes on its permissions, although it does not pass on its ticket roles.
-    if store.safeguards().has(Safeguard::TicketsNeedUser)
-        && store.closure(roles).into_iter().any(has_ticket_roles)
-    {
-        let text = "the safeguard TICKETS_NEED_USER forbids a ticket with the permissions of a backend; name a user and roles";
+    if store.closure(roles).into_iter().any(has_ticket_roles) {
+        let text = "a backend with ticket roles gets no ticket with its own permissions; name a user and roles";
         return Err(Problem::new(ErrorCode::PermissionDenied, text));
-    }
-    if is_null && roles.iter().any(|role| has_ticket_roles(role)) {
-        let text = "the request for a ticket is null; name a user, or send no body for a ticket with your own permissions";
-        return Err(Problem::new(ErrorCode::Malformed, text));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ from typing import Any
 
 from crowds.clients import WebSocket
 from crowds.nodes import AppCluster, Checks
-from crowds.rules import SAFEGUARDS, TOO_MANY_SESSIONS, assert_refused
+from crowds.rules import TOO_MANY_SESSIONS, assert_refused
 
 PERMISSION_DENIED = 401
 RECONNECT_TIMEOUT_MS = 120_000
@@ -16,7 +16,7 @@ isolate path "closed"
 
 
 def restrict(cluster: AppCluster) -> None:
-    cluster.apply(RULES + "\n".join(f"enable safeguard {name}" for name in SAFEGUARDS))
+    cluster.apply(RULES)
 
 
 async def lasting(cluster: AppCluster, name: str, node: str, **hello: Any) -> WebSocket:

@@ -14,7 +14,7 @@ MIB = 1 << 20
 PASSWORD = "a password"
 RULES = f"""
 set "USER" default path permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]
-set "BACKEND" default path permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]
+set "BACKEND" default path permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC ACQUIRE_LOCK]
 set "BACKEND" ticket roles ["USER"]
 add principal "backend" "{PASSWORD}" ["BACKEND"]
 """

@@ -1,7 +1,6 @@
 """The rules and commands with which an administrator limits and watches end users."""
 
 import json
-import re
 import signal
 import subprocess
 import time
@@ -16,14 +15,6 @@ TOO_MANY_SESSIONS = 508
 ADMINISTRATIVE_ACTION = 0x98
 RATE = 5
 CONNECTIONS = 30
-SAFEGUARDS = {
-    "TICKETS_NEED_USER",
-    "WRITER_LOCKS_NEED_PERMISSION",
-    "POLICIES_NEED_PERMISSION",
-    "REMOVAL_ENDS_SESSIONS",
-    "LOCAL_OWNERS_NEED_BACKEND",
-    "REFUSE_BOUND_TOKENS",
-}
 
 
 async def assert_refused(attempt: Awaitable[object], code: int, text: str = "") -> None:
@@ -74,8 +65,6 @@ async def tickets_need_user(cluster: AppCluster) -> None:
     def ticket(body: bytes) -> tuple[int, bytes]:
         return cluster.request("backend", "POST", "/v1/tickets", body, content_type="application/json")
 
-    assert "ticket" in json.loads(ticket(b"")[1])
-    cluster.apply("enable safeguard TICKETS_NEED_USER")
     for body in (b"", b"{}"):
         status, answer = ticket(body)
         assert status in (400, 403) and b"user" in answer, (status, answer)
@@ -83,7 +72,7 @@ async def tickets_need_user(cluster: AppCluster) -> None:
 
     cluster.apply('set "SENIOR" includes ["BACKEND"]\nassign roles "backend" ["SENIOR"]')
     status, answer = ticket(b"{}")
-    assert status == 403 and b"TICKETS_NEED_USER" in answer, (status, answer)
+    assert status == 403 and b"name a user" in answer, (status, answer)
 
 
 async def imported_policies(cluster: AppCluster) -> None:
@@ -101,23 +90,19 @@ async def imported_policies(cluster: AppCluster) -> None:
     assert post("") == [True, True]
 
 
-async def revoked_after_removal(cluster: AppCluster) -> None:
-    revoke = ["security", "revoke", "backend", "--json"]
+async def removed_principal(cluster: AppCluster) -> None:
     device = await Mqtt(cluster, "backend").log_in()
     cluster.apply('remove principal "backend"')
-    assert json.loads(cluster.run(*revoke)) == {"sessions": 1}
     await assert_refused(device.read(), ADMINISTRATIVE_ACTION)
     # Without a session, the name is probably misspelt.
-    assert cluster.attempt(*revoke).returncode == 1
+    assert cluster.attempt("security", "revoke", "backend").returncode == 1
 
 
 async def warnings(cluster: AppCluster) -> None:
-    # The empty set comes last, which shows that checking a script enables nothing.
-    for enabled in (SAFEGUARDS, {"TICKETS_NEED_USER"}, set()):
-        script = "\n".join(["deny anonymous connections", *(f"enable safeguard {name}" for name in enabled)])
-        done = cluster.attempt("security", "check", "-", stdin=script)
-        assert done.returncode == 0, done.stderr
-        assert set(re.findall(r"warning: .*enable safeguard (\w+)", done.stderr)) == SAFEGUARDS - enabled, done.stderr
+    cluster.apply("enable safeguard TICKETS_NEED_USER")
+    assert "safeguard" not in cluster.run("security", "show")
+    refused = cluster.attempt("security", "apply", "-", stdin="disable safeguard TICKETS_NEED_USER")
+    assert refused.returncode != 0 and "cannot be disabled" in refused.stderr, refused
 
     # The subject `backend:ann` of the only issuer would get the branch of the ticket user `ann`.
     for placeholder, warns in (("$Subject", True), ("$Principal", False)):
@@ -191,7 +176,7 @@ CHECKS: Checks = {
     "unlimited_writes": (unlimited_writes, {"limits_publish_rate_max": str(RATE)}),
     "tickets_need_user": (tickets_need_user, {}),
     "imported_policies": (imported_policies, {}),
-    "revoked_after_removal": (revoked_after_removal, {}),
+    "removed_principal": (removed_principal, {}),
     "warnings": (warnings, {}),
     "usage": (usage, {}),
 }

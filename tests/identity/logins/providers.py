@@ -152,10 +152,9 @@ class Providers(unittest.TestCase):
         self.assertIn(
             "(typ)", self.verdict(self.token(events={"http://schemas.openid.net/event/backchannel-logout": {}}))
         )
-        self.assertEqual(self.verdict(self.token(cnf={"jkt": "a"})), "i:ann")
-        self.trust('type "at+jwt"\nenable safeguard REFUSE_BOUND_TOKENS')
+        self.assertIn("(cnf)", self.verdict(self.token(cnf={"jkt": "a"})))
+        self.trust('type "at+jwt"')
         self.assertIn("(typ)", self.verdict(self.token()))
-        self.assertIn("(cnf)", self.verdict(self.token(typ="at+jwt", cnf={"jkt": "a"})))
         self.assertEqual(self.verdict(self.token(typ="application/AT+JWT")), "i:ann")
 
     def test_a_backdated_token_is_accepted_right_after_a_revocation(self) -> None:

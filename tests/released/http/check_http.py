@@ -255,6 +255,8 @@ def main(program: str, scratch: str, port: str) -> None:
         cluster.run("security", "apply", "-", stdin=RULES)
         transactions(ask)
         users(ask)
+        # The JavaScript programs request tickets with the permissions of `admin`, which a backend with ticket roles cannot.
+        cluster.run("security", "apply", "-", stdin='set "ADMINISTRATOR" ticket roles []')
         cluster.run("queues", "put", "mail", "--select", "?mail//")
         jobs(ask)
         document = json.loads(ask("openapi", "GET", "/openapi.json", credentials=False)[0])

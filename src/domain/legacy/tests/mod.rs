@@ -92,6 +92,7 @@ scenarios! {
 
     rights::new_password_ends_console_logins, 9: [true, true] => [true, false];
     topics::series_ignore_near_future, 9: Some(Rejection::EventTooEarly) => None;
+    rights::safeguards_always_apply, 9: [true, true] => [false, false];
 }
 
 #[test]

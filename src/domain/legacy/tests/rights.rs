@@ -2,7 +2,7 @@
 
 use super::sessions::acquire;
 use super::wills::{has_will, set_will, will};
-use super::{ANN, refusal};
+use super::{ANN, END_USERS, refusal};
 use crate::apply::fixture::{Fixture, ONE, path, plain, set, string};
 use crate::command::{
     Command, ControlSessions, NodeStarted, RemoveTopics, SessionControl, SetAnonymous, SetPassword,
@@ -126,6 +126,25 @@ pub(super) fn ticket_users_gain_no_roles(fixture: &mut Fixture) -> Vec<String> {
     fixture.log_in(ANN, "shop:ann", &["CLIENT"]);
     fixture.run_script(r#"set roles for named sessions ["CLIENT" "NEW"]"#);
     roles(fixture)
+}
+
+/// Returns whether a writer without `ACQUIRE_LOCK` keeps its lock from level 8, and whether it gets another one.
+pub(super) fn safeguards_always_apply(fixture: &mut Fixture) -> [bool; 2] {
+    let mut older = Fixture::of_level(FeatureLevel(8));
+    older.run_script(END_USERS);
+    older.log_in(ANN, "app:ann", &["USER"]);
+    older.must(ANN, acquire("writer:a"));
+    rise(&mut older, fixture);
+    let is_kept = older.machine.sessions().locks().get("writer:a").is_some();
+    [is_kept, older.attempt(ANN, acquire("writer:b")).is_none()]
+}
+
+/// Restarts the only member of a cluster at the level of another cluster.
+fn rise(cluster: &mut Fixture, other: &Fixture) {
+    let feature_level = other.machine.configuration().feature_level();
+    let (node, _) = cluster.machine.configuration().members().named("n1").unwrap();
+    let started = NodeStarted { node, incarnation: 2, feature_level };
+    cluster.must(SessionId::CLUSTER, Command::NodeStarted(started));
 }
 
 pub(super) fn password(hash: &str) -> Command {

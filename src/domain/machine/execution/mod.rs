@@ -7,6 +7,7 @@ use crate::apply::abandoned_locks::end_holders;
 use crate::apply::deal::deal;
 use crate::apply::late_wills::superseded_wills;
 use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
+use crate::apply::rise_of_level::adopt_safe_defaults;
 use crate::apply::withdraw::withdraw_wills_of_ended;
 use crate::command::authorize::authorize;
 use crate::command::disclosure::authorize_indirect;
@@ -20,6 +21,7 @@ use crate::node::capacity::StateLimit;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::disclosure::Asker;
 use crate::security::identity::Identity;
+use crate::security::rights::KnownRights;
 use crate::session::table::admission::{Admission, admit};
 use crate::views::{CatchUp, derive};
 
@@ -203,6 +205,13 @@ impl Machine {
         debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
         if decision.as_ref().is_ok_and(|outcome| !outcome.is_rejected()) {
             superseded.into_iter().for_each(|former| self.sessions.delete_will(former));
+        }
+        if !context.rules.safeguards_always_apply
+            && self.configuration.rules().safeguards_always_apply
+        {
+            let Self { topics, sessions, views, configuration, rights, .. } = self;
+            *rights = KnownRights::default();
+            adopt_safe_defaults(topics, sessions, views, configuration, &mut effects);
         }
         if let Ok(outcome) = &decision
             && !self.views.is_empty()

@@ -17,14 +17,14 @@
 //! | `set "R" assignable properties ["K" …]` | the role can change these properties of templates in sessions |
 //! | `limit each branch below "a" to 100 topics 1 MiB`, `remove limit below "a"` | either number may be left out |
 //! | `limit each identity with role "R" to 5 connections 9 sessions 1 MiB 50 writes per second`, `remove limit for role "R"` | parts may be left out, and a count may be `unlimited` |
-//! | `enable safeguard NAME`, `disable safeguard NAME` | |
+//! | `enable safeguard NAME`, `disable safeguard NAME` | stored rules contain them; they have no effect from feature level 9 on |
 //! | `set "R" includes ["S" …]` | the role has all that these have |
 //! | `isolate path "a/b"`, `deisolate path "a/b"` | nothing above the path decides about it |
 //! | `reserve shared group "G" for ["R" …]` | only these roles can be members of the group of shared subscriptions |
 //! | `release shared group "G"` | every role can again |
 //! | `lock "R" role by principal "N"` | only this principal can change the role |
 //! | `add principal "N" "PASSWORD" ["R" …] locked by "M"` | the last two parts may be left out |
-//! | `remove principal "N"` | its open sessions continue until they are closed, or the name is added again |
+//! | `remove principal "N"` | its sessions end |
 //! | `assign roles "N" ["R" …]` | in place of all that the principal had |
 //! | `set password "N" "PASSWORD"` | |
 //! | `verify password "N" "PASSWORD"` | the script fails if it is wrong |
@@ -261,6 +261,9 @@ pub enum Problem {
         /// Who holds the lock.
         holder: String,
     },
+    /// A new script tries to switch a safeguard off.
+    #[error("safeguards cannot be disabled; remove this statement")]
+    SafeguardDisabled,
     /// A role would include itself.
     #[error("the role {0:?} would include itself")]
     Cycle(String),

@@ -9,6 +9,7 @@ mod providers;
 mod quotas;
 mod safeguards;
 mod to_script;
+mod warnings;
 mod withdrawals;
 
 use imbl::{OrdMap, OrdSet};
@@ -38,7 +39,7 @@ pub const ROLE_TOPIC_CONTROL: &str = "TOPIC_CONTROL";
 /// The handler that checks the passwords of this store.
 pub const SYSTEM_HANDLER: &str = "system";
 /// The property of a session whose principal has been removed from this store. Such a session ends when a principal of the
-/// same name is added. It is set from feature level 7 on.
+/// same name is added. Only the feature levels 7 and 8 set it.
 pub const PRINCIPAL_REMOVED: &str = "$PrincipalRemoved";
 
 /// The rules of a new cluster, without principals.
@@ -88,7 +89,10 @@ pub struct SecurityStore {
     tokens: OrdMap<String, Token>,
     authorities: OrdMap<String, Authority>,
     issuers: OrdMap<String, MappedIssuer>,
+    /// Those that scripts have enabled.
     safeguards: Safeguards,
+    /// Follows from the feature level, so it is not part of the script that makes the store.
+    pub(super) are_safeguards_optional: bool,
     /// Not part of the script that makes the store.
     console_tokens: ConsoleTokens,
 }
@@ -284,7 +288,7 @@ impl SecurityStore {
             && self.authorities.keys().eq(other.authorities.keys())
             && self.isolated == other.isolated
             && self.reserved == other.reserved
-            && self.safeguards == other.safeguards
+            && self.safeguards() == other.safeguards()
     }
 
     /// Sets a password as versions without scripts did, or removes the principal.

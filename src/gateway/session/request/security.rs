@@ -57,10 +57,10 @@ pub(super) async fn change(
         let store = view.configuration().security().store();
         store.open_templates(&script, change.replaces, &reader.principal)
     };
-    let unguarded = {
+    let doubtful = {
         let view = context.replication.shared_view();
         let store = view.configuration().security().store();
-        change.check.then(|| store.missing_safeguards(&script, change.replaces, &reader.principal))
+        change.check.then(|| store.warnings_after(&script, change.replaces, &reader.principal))
     };
     let mismatched = {
         let view = context.replication.shared_view();
@@ -92,7 +92,7 @@ pub(super) async fn change(
     warnings.extend(open);
     warnings.extend(mismatched);
     warnings.extend(unescaped);
-    warnings.extend(unguarded.into_iter().flatten());
+    warnings.extend(doubtful.into_iter().flatten());
     warnings.truncate(WARNINGS_LISTED_MAX);
     Ok(match answer {
         Answer::SecurityChanged(version) if change.warns == Some(true) && !warnings.is_empty() => {
@@ -239,6 +239,9 @@ async fn prepare(
                     if check { "$argon2id$".to_owned() } else { hash(context, plain).await? };
                 *password = Password::Hash(hash);
             }
+            Statement::SetSafeguard { is_enabled: false, .. } => {
+                return Err(problem(Problem::SafeguardDisabled));
+            }
             new if level < new.feature_level() => {
                 let text = format!(
                     "line {line}: this statement needs feature level {}; upgrade all nodes first",
@@ -301,7 +304,7 @@ pub(super) fn rules(reader: &Reader, view: &Machine, page: RulesPage) -> Result<
         let text = format!("versions {first} to {} can be read, not {version}", security.version());
         refused(ErrorCode::HistoryPurged, &text, None)
     })?;
-    let rules = shown(reader, store.to_script());
+    let rules = shown(reader, store.to_effective_script());
     let from = usize::try_from(page.from).unwrap_or(usize::MAX);
     let (mut script, mut next) = (String::new(), None);
     for (place, rule) in (0_u32..).zip(rules.lines()).skip(from) {

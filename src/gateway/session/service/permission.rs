@@ -19,7 +19,6 @@ use quorate_domain::limits::READER_TRANSACTION_BYTES_MAX;
 use quorate_domain::machine::Machine;
 use quorate_domain::security::disclosure::Asker;
 use quorate_domain::security::permission::PathPermission;
-use quorate_domain::security::permission::Safeguard;
 use quorate_domain::topic::tree::TopicTree;
 use quorate_domain::trees::SessionTree;
 use quorate_protocol::ErrorCode;
@@ -208,7 +207,6 @@ fn check_local_owner(
     let configuration = view.configuration();
     if let Target::Path(_, access) = command.target()
         && access.specification().is_some_and(|it| it.owner().is_some())
-        && configuration.security().store().safeguards().has(Safeguard::LocalOwnersNeedBackend)
         && asker.rights.entitlement(configuration.security().store(), asker.principal).class
             == ClientClass::EndUser
     {

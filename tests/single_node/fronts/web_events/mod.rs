@@ -285,8 +285,9 @@ async fn the_body_null_requests_a_ticket_unless_a_backend_sends_it() {
         "add principal \"shop\" \"secret\" [\"BACKEND\"]\nset \"BACKEND\" ticket roles [\"USER\"]";
     soon(node.client().await.change_security(rules, ScriptOptions::default())).await.unwrap();
     let shop = ["Authorization: Basic c2hvcDpzZWNyZXQ="];
-    assert_eq!(web.ask_with("POST /v1/tickets", &shop, "null").await.status, 400);
-    assert_eq!(web.ask_with("POST /v1/tickets", &shop, "").await.status, 200);
+    for body in ["null", "", "{}"] {
+        assert_eq!(web.ask_with("POST /v1/tickets", &shop, body).await.status, 403, "{body}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,11 +9,20 @@ use quorate_domain::topic::specification::TopicType;
 use super::{Public, put};
 use crate::machine::fixture::{json, path, set, with};
 
+const WRITERS: &str = r#"
+    set "USER" path "team" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC ACQUIRE_LOCK]
+    set "TOPIC_CONTROL" path "team" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC ACQUIRE_LOCK]
+"#;
+
 fn add(at: &str, key: &str, value: &str) -> Command {
     Command::AddTopic(AddTopic {
         path: path(at),
         specification: with(TopicType::Json, &[(key, value)]),
     })
+}
+
+fn policy(at: &str, target: &str) -> Command {
+    add(at, "REMOVAL", &format!("when no updates for 1h remove \"?{target}//\""))
 }
 
 fn lock(name: &str) -> Command {
@@ -60,6 +69,7 @@ fn only_an_administrator_passes_a_writer_and_only_a_disconnected_end_user() {
     for command in [put("team/a/b", 1), lock("writer:team")] {
         for role in ["USER", "TOPIC_CONTROL"] {
             let mut public = Public::new();
+            public.change(WRITERS);
             let [writer, backend, admin] = [role, "TOPIC_CONTROL", "ADMINISTRATOR"]
                 .map(|role| public.open("app:any", role).unwrap());
             assert!(public.permits(writer, lock("writer:team/a")));
@@ -73,10 +83,21 @@ fn only_an_administrator_passes_a_writer_and_only_a_disconnected_end_user() {
 }
 
 #[test]
-fn safeguards_take_writer_locks_and_foreign_policies_from_users() {
-    let policy =
-        |at, target| add(at, "REMOVAL", &format!("when no updates for 1h remove \"?{target}//\""));
+fn users_get_no_writer_locks_and_no_foreign_policies_whatever_stored_rules_say() {
     let mut public = Public::new();
+    public.change(
+        "disable safeguard WRITER_LOCKS_NEED_PERMISSION\ndisable safeguard POLICIES_NEED_PERMISSION",
+    );
+    public.restore();
+    let ann = public.open("app:ann", "USER").unwrap();
+    assert!(!public.permits(ann, lock("writer:team")));
+    assert!(!public.permits(ann, policy("team/a", "prices")));
+    assert!(public.permits(ann, policy("team/a", "team")));
+}
+
+#[test]
+fn safeguards_of_level_8_take_writer_locks_and_foreign_policies_from_users() {
+    let mut public = Public::at(FeatureLevel(8));
     let ann = public.open("app:ann", "USER").unwrap();
     assert!(
         public.permits(ann, lock("writer:team")) && public.permits(ann, policy("team/a", "prices"))
@@ -96,9 +117,9 @@ fn safeguards_take_writer_locks_and_foreign_policies_from_users() {
 }
 
 #[test]
-fn a_safeguard_ends_the_sessions_of_a_removed_principal() {
-    for (verb, ends) in [("enable", true), ("disable", false)] {
-        let mut public = Public::new();
+fn the_sessions_of_a_removed_principal_end() {
+    for (level, verb, ends) in [(9, "disable", true), (8, "enable", true), (8, "disable", false)] {
+        let mut public = Public::at(FeatureLevel(level));
         let script = format!(
             "{verb} safeguard REMOVAL_ENDS_SESSIONS\nadd principal \"ann\" hash \"$argon2id$a\""
         );

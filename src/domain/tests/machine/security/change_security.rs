@@ -60,8 +60,7 @@ fn open_sessions_and_their_wills_follow_their_principal() {
     assert!(has_will(&fixture));
     fixture.cluster(change(2, "set \"OPERATOR\" path \"x\" permissions []"));
     assert!(has_will(&fixture), "it may still write there");
-    let removed = fixture.cluster(change(3, "remove principal \"principal 1\"")).1;
-    assert_eq!(removed.len(), 3, "{removed:?}");
+    fixture.cluster(change(3, "assign roles \"principal 1\" []"));
     assert!(roles(&fixture).is_empty() && !has_will(&fixture));
 }
 

@@ -13,7 +13,6 @@ use super::Identity;
 use super::claims::{self, elements};
 use super::key_set::{Algorithm, KeySet, withdrawn_ids};
 use quorate_domain::limits::{LIST_ELEMENTS_MAX, PRINCIPAL_BYTES_MAX};
-use quorate_domain::security::permission::Safeguard;
 use quorate_domain::security::store::{Issuer, SecurityStore, TENANT_PLACEHOLDER};
 use quorate_protocol::ErrorCode;
 
@@ -283,9 +282,7 @@ impl<'a> Token<'a> {
         if is_event || issuer.options.token_type.as_deref().is_some_and(|it| normal(it) != kind) {
             return Err(Fault::Type);
         }
-        if store.safeguards().has(Safeguard::RefuseBoundTokens)
-            && claims::find(&self.claims, "/cnf").is_some()
-        {
+        if claims::find(&self.claims, "/cnf").is_some() {
             return Err(Fault::Bound);
         }
         let is_met = issuer.options.required.iter().all(|(claim, values)| {
