@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
+use super::authors::follow_authors;
 use super::close_session::end;
+use super::credentials::{end_all, follow_credentials};
 use super::withdraw::{all_concerned, withdraw};
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::CommandRules;
@@ -31,6 +33,7 @@ use crate::session::record::Session;
 use crate::session::state::SessionInput;
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
+use crate::views::ViewTable;
 
 /// Change who may connect and who may do what, by a script that its host has checked against the expected version.
 #[derive(Debug, Clone, PartialEq)]
@@ -160,8 +163,9 @@ impl CommandRules for ChangeSecurity {
 impl ChangeSecurity {
     pub(crate) fn apply(
         self,
-        topics: &TopicTree,
+        topics: &mut TopicTree,
         sessions: &mut SessionTable,
+        views: &mut ViewTable,
         configuration: &mut Configuration,
         context: &Context,
         effects: &mut Effects<'_>,
@@ -174,6 +178,12 @@ impl ChangeSecurity {
         {
             follow_removals(before.store(), now.store(), &revision.script, sessions, effects);
             follow_providers(before.store(), now.store(), sessions, effects);
+        }
+        if context.rules.withdrawals_end_sessions {
+            follow_credentials(before.store(), now.store(), context.wall_time_ms, sessions, effects);
+        }
+        if context.rules.authors_have_present_roles {
+            follow_authors(before.store(), now, topics, views);
         }
         let has_roles = follow_roles(before.store(), now.store(), sessions, effects);
         if has_roles || before.rights_version() != now.rights_version() {
@@ -295,10 +305,7 @@ fn follow_providers(
         return;
     }
     let concerned = sessions.iter().filter(|session| is_changed(session.principal()));
-    let concerned: Vec<SessionId> = concerned.map(Session::id).collect();
-    for id in concerned {
-        end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
-    }
+    end_all(concerned.map(Session::id).collect(), sessions, effects);
 }
 
 /// Open sessions lose the roles that their principal has lost, and get those that it got; true if there are any.
@@ -309,10 +316,7 @@ fn follow_roles(
     effects: &mut Effects<'_>,
 ) -> bool {
     let changed = |name: &str| {
-        // The sessions of an issuer or authority do not have the roles of named sessions.
-        let [former, present] = [before, now].map(|store| {
-            store.provided_roles(name).map_or_else(|| store.roles_of(name), <[String]>::to_vec)
-        });
+        let [former, present] = [before, now].map(|store| store.common_roles_of(name));
         (former != present).then_some((former, present))
     };
     let mut changed: BTreeMap<Arc<str>, Followers> = sessions

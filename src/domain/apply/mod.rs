@@ -17,11 +17,13 @@ pub(super) mod add_topic;
 pub(super) mod advance_receipts;
 pub(super) mod append_event;
 pub(super) mod apply_remote;
+pub(super) mod authors;
 pub(super) mod begin_lineage;
 pub(super) mod bootstrap_cluster;
 pub(super) mod change_security;
 pub(super) mod close_session;
 pub(super) mod control_sessions;
+mod credentials;
 pub(super) mod deal;
 pub(super) mod derive_topics;
 pub(super) mod detach_session;
@@ -129,7 +131,7 @@ macro_rules! table {
             26 = remove_by_policy::RemoveByPolicy(topics, sessions, rights, configuration, context, effects),
             27 = set_will::SetWill(sessions, context),
             28 = publish_will::PublishWill(topics, sessions, views, rights, configuration, context, effects),
-            29 = change_security::ChangeSecurity(topics, sessions, configuration, context, effects),
+            29 = change_security::ChangeSecurity(topics, sessions, views, configuration, context, effects),
             30 = reauthenticate::Reauthenticate(topics, sessions, configuration, effects),
             31 = record_audit::RecordAudit(configuration, context),
             32 = register_handler::RegisterHandler(sessions, context),
@@ -158,7 +160,7 @@ macro_rules! table {
             115 = replace_hashes::ReplaceHashes(configuration),
             120 = set_issuer_keys::SetIssuerKeys(configuration, context, effects),
             121 = revoke_logins::RevokeLogins(configuration, context),
-            122 = set_console_token::SetConsoleToken(configuration, context),
+            122 = set_console_token::SetConsoleToken(sessions, configuration, context, effects),
             130 = transact::Transact(topics, sessions, queues, rights, configuration, context, effects),
             140 = resume_session::ResumeSession(topics, sessions, configuration, effects),
             141 = advance_receipts::AdvanceReceipts(sessions),

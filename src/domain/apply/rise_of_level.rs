@@ -1,19 +1,18 @@
 //! What changes once in the life of a cluster, when it reaches the level of safe defaults.
 
-use super::close_session::end;
+use super::authors::renew_authors;
+use super::credentials::end_all;
 use super::withdraw::{all_concerned, withdraw};
 use crate::configuration::Configuration;
 use crate::context::Effects;
-use crate::effect::{CloseReason, Effect};
-use crate::id::SessionId;
+use crate::effect::Effect;
 use crate::security::store::PRINCIPAL_REMOVED;
 use crate::session::record::Session;
-use crate::session::state::SessionInput;
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 use crate::views::ViewTable;
 
-/// Takes away what sessions have only because an earlier level has allowed it.
+/// Takes away what sessions, views and policies have only because an earlier level has allowed it.
 pub(crate) fn adopt_safe_defaults(
     topics: &mut TopicTree,
     sessions: &mut SessionTable,
@@ -33,9 +32,7 @@ pub(crate) fn adopt_safe_defaults(
         return;
     }
     let is_removed = |session: &&Session| session.properties().contains_key(PRINCIPAL_REMOVED);
-    let removed: Vec<SessionId> = sessions.iter().filter(is_removed).map(Session::id).collect();
-    for id in removed {
-        end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
-    }
+    end_all(sessions.iter().filter(is_removed).map(Session::id).collect(), sessions, effects);
+    renew_authors(configuration.security(), topics, views);
     withdraw(&all_concerned(sessions), topics, sessions, configuration, effects);
 }

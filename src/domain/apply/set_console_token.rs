@@ -4,11 +4,12 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use crate::command::CommandError;
+use super::credentials::end_sessions_of;
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::InternalRules;
 use crate::command::samples::Choices;
 use crate::configuration::Configuration;
-use crate::context::{Context, Decision};
+use crate::context::{Context, Decision, Effects};
 use crate::id::SessionId;
 use crate::limits::Limit;
 use crate::limits::{CONSOLE_LOGINS_MAX, ClientClass, Demand, FairShare};
@@ -98,13 +99,24 @@ impl InternalRules for SetConsoleToken {
 }
 
 impl SetConsoleToken {
-    pub(crate) fn apply(self, configuration: &mut Configuration, context: &Context) -> Decision {
+    pub(crate) fn apply(
+        self,
+        sessions: &mut SessionTable,
+        configuration: &mut Configuration,
+        context: &Context,
+        effects: &mut Effects<'_>,
+    ) -> Decision {
         let Self { hash, principal, until_ms, seen, .. } = self;
         let security = configuration.security();
         if security.store().is_console_token(&hash) == until_ms.is_some() {
             return Ok(Outcome::Unchanged);
         }
         let Some(until_ms) = until_ms else {
+            if context.rules.withdrawals_end_sessions
+                && let Some(token) = security.store().token(&hash)
+            {
+                end_sessions_of(token, sessions, effects);
+            }
             configuration.console_tokens_mut().remove(&hash);
             configuration.logins_mut().set_last_logout(context.index.entry());
             return Ok(Outcome::Done);

@@ -149,6 +149,10 @@ pub struct Rules {
     pub series_ignore_near_future: bool,
     /// All safeguards apply. Earlier only those do that the rules enable.
     pub safeguards_always_apply: bool,
+    /// Sessions end with their token, and with the backend that gave their ticket. Earlier they stay open.
+    pub withdrawals_end_sessions: bool,
+    /// Views and removal policies follow the roles of their author's principal. Earlier they keep the recorded roles.
+    pub authors_have_present_roles: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -231,6 +235,8 @@ impl Rules {
             new_password_ends_console_logins: level >= FeatureLevel::SAFE_DEFAULTS.0,
             series_ignore_near_future: level >= FeatureLevel::SAFE_DEFAULTS.0,
             safeguards_always_apply: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            withdrawals_end_sessions: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            authors_have_present_roles: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

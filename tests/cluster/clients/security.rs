@@ -387,8 +387,6 @@ async fn tokens_open_sessions_on_every_node_until_they_are_revoked() {
     assert!(!rules.contains(&token) && rules.matches("add token").count() == 2, "{rules}");
 
     apply(&admin, "remove tokens of \"ann\"").await.unwrap();
-    let sessions = soon(admin.sessions_where("$Principal is 'ann'")).await.unwrap();
-    assert_eq!(soon(admin.control_sessions(&sessions, &SessionControl::Close)).await.unwrap(), 3);
     for client in clients {
         let mut states = client.states();
         soon(states.wait_for(|state| state.ended().is_some())).await.unwrap();

@@ -3,9 +3,9 @@
 use super::sessions::acquire;
 use super::wills::{has_will, set_will, will};
 use super::{ANN, END_USERS, refusal};
-use crate::apply::fixture::{Fixture, ONE, path, plain, set, string};
+use crate::apply::fixture::{Fixture, ONE, path, plain, set, string, with};
 use crate::command::{
-    Command, ControlSessions, NodeStarted, RemoveTopics, SessionControl, SetAnonymous, SetPassword,
+    AddTopic, Command, ControlSessions, NodeStarted, OpenSession, PutView, RemoveTopics, SessionControl, SetAnonymous, SetConsoleToken, SetPassword,
     SetTopic,
 };
 use crate::constraint::Constraint;
@@ -13,7 +13,7 @@ use crate::id::SessionId;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::security::store::Token;
-use crate::session::profile::ProfileChange;
+use crate::session::profile::{EXPIRY_TIME, ProfileChange};
 use crate::topic::specification::TopicType;
 
 /// Returns the version of the store after each of the two commands.
@@ -137,6 +137,54 @@ pub(super) fn safeguards_always_apply(fixture: &mut Fixture) -> [bool; 2] {
     rise(&mut older, fixture);
     let is_kept = older.machine.sessions().locks().get("writer:a").is_some();
     [is_kept, older.attempt(ANN, acquire("writer:b")).is_none()]
+}
+
+/// Returns whether these sessions stay open: of a removed token, of another token, of a console login that has ended, and of
+/// the user of a removed backend.
+pub(super) fn withdrawals_end_sessions(fixture: &mut Fixture) -> [bool; 4] {
+    let [removed, kept, console] = ["a", "b", "c"].map(|digit| digit.repeat(64));
+    fixture.run_script(&format!(
+        r#"add principal "ann" hash "$argon2id$a"
+        add token "{removed}" for "ann" until "9000001"
+        add token "{kept}" for "ann" until "9000002"
+        add principal "shop" hash "$argon2id$a" ["BACKEND"]
+        set "BACKEND" ticket roles ["USER"]"#
+    ));
+    let log_in = |until_ms, seen| {
+        let (hash, principal, address) = (console.clone(), "ann".to_owned(), String::new());
+        Command::SetConsoleToken(SetConsoleToken { hash, principal, address, until_ms, seen })
+    };
+    fixture.must(SessionId::CLUSTER, log_in(Some(9_000_003), fixture.entry));
+    for (id, principal) in [(1, "ann"), (2, "ann"), (3, "ann"), (4, "shop:ann")] {
+        let properties = [(EXPIRY_TIME.to_owned(), format!("900000{id}"))].into();
+        let open = OpenSession { properties, ..fixture.login(SessionId(10 + id), principal, &[]) };
+        fixture.must(SessionId::CLUSTER, Command::OpenSession(open));
+    }
+    fixture.must(SessionId::CLUSTER, log_in(None, 0));
+    fixture.run_script(&format!("remove token \"{removed}\"\nremove principal \"shop\""));
+    [11, 12, 13, 14].map(|id| fixture.machine.session(SessionId(id)).is_some())
+}
+
+/// Returns the numbers of roles of a view and of a policy: after their author has lost a role at level 8, regained it, been
+/// removed, and been added again.
+pub(super) fn authors_have_present_roles(fixture: &mut Fixture) -> [[usize; 2]; 4] {
+    const ADD: &str = r#"add principal "ann" hash "$argon2id$a" ["FINANCE" "TOPIC_CONTROL"]"#;
+    let mut older = Fixture::of_level(FeatureLevel(8));
+    older.run_script(&format!("set roles for named sessions []\n{ADD}"));
+    older.log_in(ANN, "ann", &["FINANCE", "TOPIC_CONTROL"]);
+    let specification = "map ?finance// to ann/<path(1)>".to_owned();
+    older.must(ANN, Command::PutView(PutView { name: "mine".to_owned(), specification }));
+    let specification = with(TopicType::String, &[("REMOVAL", "when time after 1 remove '?a//'")]);
+    older.must(ANN, Command::AddTopic(AddTopic { path: path("a"), specification }));
+    older.run_script(r#"assign roles "ann" ["TOPIC_CONTROL"]"#);
+    rise(&mut older, fixture);
+    let regain = r#"assign roles "ann" ["FINANCE" "TOPIC_CONTROL"]"#;
+    [r#"isolate path "b""#, regain, r#"remove principal "ann""#, ADD].map(|script| {
+        older.run_script(script);
+        let view = older.machine.views().named("mine").unwrap().definition();
+        let (_, policy) = older.machine.topics().removals().after(None).next().unwrap();
+        [view.roles.len(), policy.author.as_ref().unwrap().roles.len()]
+    })
 }
 
 /// Restarts the only member of a cluster at the level of another cluster.

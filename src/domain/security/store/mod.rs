@@ -8,6 +8,7 @@ mod locks;
 mod providers;
 mod quotas;
 mod safeguards;
+mod standing;
 mod to_script;
 mod warnings;
 mod withdrawals;
@@ -194,6 +195,12 @@ impl SecurityStore {
     #[must_use]
     pub fn is_console_token(&self, hash: &str) -> bool {
         self.console_tokens.get(hash).is_some()
+    }
+
+    /// The tokens of the rules and of console logins, with their hashes.
+    pub(crate) fn all_tokens(&self) -> impl Iterator<Item = (&str, &Token)> {
+        let of_rules = self.tokens.iter().map(|(hash, token)| (hash.as_str(), token));
+        of_rules.chain(self.console_tokens.iter())
     }
 
     pub(crate) fn console_tokens(&self) -> &ConsoleTokens {

@@ -17,8 +17,7 @@ impl SecurityStore {
                 store.set_password(name.to_owned(), password.cloned());
             }
         }
-        let of_rules = self.tokens.iter().map(|(hash, token)| (hash.as_str(), token));
-        for (hash, token) in of_rules.chain(self.console_tokens.iter()) {
+        for (hash, token) in self.all_tokens() {
             if before.token(hash).is_some() && after.token(hash).is_none()
                 || store.principal(&token.principal).is_none()
             {

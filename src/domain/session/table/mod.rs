@@ -163,6 +163,12 @@ impl SessionTable {
         expired.map(|(_, id)| *id)
     }
 
+    /// The sessions whose credentials are valid until exactly this time.
+    pub(crate) fn valid_until(&self, until_ms: u64) -> impl Iterator<Item = SessionId> {
+        let from = self.by_validity.range((until_ms, SessionId(0))..);
+        from.take_while(move |(at_ms, _)| *at_ms == until_ms).map(|(_, id)| *id)
+    }
+
     /// When the next detached session expires, in log time.
     #[must_use]
     pub fn next_expiry_ms(&self) -> Option<u64> {

@@ -30,7 +30,7 @@ pub struct RemovalRecord {
     pub author: Option<Arc<PolicyAuthor>>,
 }
 
-/// The session that added a topic with a policy, as it was then.
+/// The session that added a topic with a policy. Its roles follow those of its principal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyAuthor {
     /// Empty is anonymous.
@@ -185,6 +185,27 @@ impl RemovalTable {
             };
         }
         self.sum.add(record.item(note.topic));
+    }
+
+    /// Gives authors the roles that `changed` returns for their principal and their roles.
+    pub(crate) fn change_roles(&mut self, changed: impl Fn(&str, &[String]) -> Option<Vec<String>>) {
+        let authors: Vec<(TopicId, PolicyAuthor)> = (self.records.iter())
+            .filter_map(|(topic, record)| {
+                let PolicyAuthor { principal, roles } = record.author.as_deref()?;
+                let roles = changed(principal, roles)?;
+                Some((*topic, PolicyAuthor { principal: principal.clone(), roles }))
+            })
+            .collect();
+        for (topic, author) in authors {
+            self.change(topic, |record| record.author = Some(Arc::new(author)));
+        }
+    }
+
+    fn change(&mut self, topic: TopicId, change: impl FnOnce(&mut RemovalRecord)) {
+        let Some(record) = self.records.get_mut(&topic) else { return };
+        self.sum.remove(record.item(topic));
+        change(record);
+        self.sum.add(record.item(topic));
     }
 
     /// The topic is gone.

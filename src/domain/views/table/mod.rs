@@ -30,8 +30,8 @@ use crate::security::rights::{KnownRights, Rights};
 use crate::topic::path::TopicPath;
 use crate::work::Work;
 
-/// What never changes until the view is put again.
-#[derive(Debug, PartialEq, Eq)]
+/// What a view was put with.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ViewDefinition {
     /// Its place in the order of precedence: the lower number is the older view.
     pub number: u64,
@@ -39,7 +39,7 @@ pub struct ViewDefinition {
     pub specification: ViewSpecification,
     /// Who has put it; empty is anonymous.
     pub principal: String,
-    /// With which roles. What they may do is looked up whenever the rules change.
+    /// With which roles; they follow those of the principal. What they may do is looked up whenever the rules change.
     pub roles: Vec<String>,
     /// The command that has put it.
     pub put: Index,
@@ -364,6 +364,27 @@ impl ViewTable {
         self.take(number);
         self.insert(View { definition, rights, progress, is_full: false, ..former });
         Ok(true)
+    }
+
+    /// Applies views anew with the roles that `changed` returns for their principal and their roles.
+    pub(crate) fn change_roles(
+        &mut self,
+        security: &VersionedStore,
+        changed: impl Fn(&str, &[String]) -> Option<Vec<String>>,
+    ) {
+        let staying = self.views.values().filter(|view| !view.is_leaving());
+        let definitions: Vec<ViewDefinition> = staying
+            .filter_map(|View { definition, .. }| {
+                let roles = changed(&definition.principal, &definition.roles)?;
+                Some(ViewDefinition { roles, ..ViewDefinition::clone(definition) })
+            })
+            .collect();
+        for definition in definitions {
+            let Some(former) = self.take(definition.number) else { continue };
+            let rights = Arc::new(security.store().rights_of(definition.author()));
+            let (definition, progress) = (Arc::new(definition), Progress::Sources(None));
+            self.insert(View { definition, rights, progress, is_full: false, ..former });
+        }
     }
 
     /// Begins to remove the view of a name; false if there is none.
