@@ -90,8 +90,7 @@ pub(super) fn check_constraint(
     }
 }
 
-/// Sets a checked value. False: it equals the topic's value, so nothing changes and there is no
-/// event.
+/// Sets a checked value. False: it equals the topic's value, so there is no event.
 ///
 /// Any published value that did not come through the topic's newest stream ends that stream, also
 /// when the stream's own session wrote it.
@@ -143,7 +142,11 @@ pub(super) fn publish_with(
     let digested = DigestedValue::of(value.bytes.as_ref());
     let UpdateOptions { always, transient, headers } = options;
     let is_equal = topic.has_value(&digested) && topic.headers() == headers;
-    if retained && !always && !transient && is_equal {
+    let is_repeated = retained && !always && !transient && is_equal;
+    if (is_repeated || *transient) && context.rules.every_write_restarts_timer {
+        topics.removals_mut().restart(id, context.log_time_ms);
+    }
+    if is_repeated {
         return false;
     }
     let value = value.bytes.as_deref().map(own);

@@ -153,6 +153,8 @@ pub struct Rules {
     pub withdrawals_end_sessions: bool,
     /// Views and removal policies follow the roles of their author's principal. Earlier they keep the recorded roles.
     pub authors_have_present_roles: bool,
+    /// Equal and transient values restart the timer of `no updates`. Earlier only a new stored value does.
+    pub every_write_restarts_timer: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -237,6 +239,7 @@ impl Rules {
             safeguards_always_apply: level >= FeatureLevel::SAFE_DEFAULTS.0,
             withdrawals_end_sessions: level >= FeatureLevel::SAFE_DEFAULTS.0,
             authors_have_present_roles: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            every_write_restarts_timer: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

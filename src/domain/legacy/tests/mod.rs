@@ -95,6 +95,7 @@ scenarios! {
     rights::safeguards_always_apply, 9: [true, true] => [false, false];
     rights::withdrawals_end_sessions, 9: [true; 4] => [false, true, false, false];
     rights::authors_have_present_roles, 9: [[2; 2]; 4] => [[1; 2], [2; 2], [0; 2], [0; 2]];
+    topics::every_write_restarts_timer, 9: [1, 1] => [0, 1];
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Scenarios of updates, time series and removal policies.
 
 use super::refusal;
-use crate::apply::fixture::{Fixture, ONE, TWO, path, plain, set, string, with};
-use crate::command::{AppendEvent, Command, RequestKey, Select};
+use crate::apply::fixture::{Fixture, ONE, TWO, path, plain, set, string, update, with};
+use crate::command::{AppendEvent, Command, NoteRemovals, RequestKey, Select};
+use crate::id::SessionId;
 use crate::outcome::Rejection;
 use crate::topic::specification::TopicType;
 
@@ -20,6 +21,18 @@ pub(super) fn policies_count_only_readers(fixture: &mut Fixture) -> usize {
     let select = Select { scope: String::new(), selector: ">a".to_owned(), select: true };
     fixture.must(TWO, Command::Select(select));
     fixture.machine.removal_pass(None, 2_000, 6_000_000).due.len()
+}
+
+/// Returns how many topics are due for removal 2 s and 4 s after an equal value.
+pub(super) fn every_write_restarts_timer(fixture: &mut Fixture) -> [usize; 2] {
+    let topic = fixture.add("a", with(TopicType::String, &[("REMOVAL", "when no updates for 3s")]));
+    fixture.must(ONE, update(topic, "running"));
+    fixture.log_time_ms = 2_000;
+    let notes = fixture.machine.removal_pass(None, 2_000, 0).notes;
+    fixture.must(SessionId::CLUSTER, Command::NoteRemovals(NoteRemovals { notes }));
+    fixture.log_time_ms = 4_000;
+    fixture.must(ONE, update(topic, "running"));
+    [6_000, 8_000].map(|log_time_ms| fixture.machine.removal_pass(None, log_time_ms, 0).due.len())
 }
 
 /// Appends an event of the present after one that is a year ahead.

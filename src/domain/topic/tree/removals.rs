@@ -187,6 +187,16 @@ impl RemovalTable {
         self.sum.add(record.item(note.topic));
     }
 
+    /// Restarts the period of the condition `no updates`, for a write that leaves the topic's version as it is.
+    pub(crate) fn restart(&mut self, topic: TopicId, log_time_ms: u64) {
+        let Some(at) = self.get(topic).and_then(|record| record.about_updates) else { return };
+        self.change(topic, |record| {
+            if let Some(since) = record.since_ms.get_mut(at) {
+                *since = Some(log_time_ms);
+            }
+        });
+    }
+
     /// Gives authors the roles that `changed` returns for their principal and their roles.
     pub(crate) fn change_roles(&mut self, changed: impl Fn(&str, &[String]) -> Option<Vec<String>>) {
         let authors: Vec<(TopicId, PolicyAuthor)> = (self.records.iter())
