@@ -16,7 +16,7 @@ use std::sync::Arc;
 use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
 use crate::delivery::item::{Item, notified_listeners};
-use crate::delivery::journal_cursor::conflation::{Conflated, conflate};
+use crate::delivery::journal_cursor::conflation::{Conflated, InCommand, conflate};
 use crate::delivery::journal_cursor::past_edits::PastEdits;
 use crate::delivery::journal_cursor::revocation::Revocation;
 use crate::delivery::journal_cursor::vanished::{Channel, Vanished};
@@ -102,7 +102,8 @@ impl JournalCursor {
         if let Some(vanished) = &mut self.vanished {
             vanished.begin_read(order.after);
         }
-        for event in excerpt.events().take_while(|event| event.position <= order.until) {
+        let mut events = excerpt.events().peekable();
+        while let Some(event) = events.next_if(|event| event.position <= order.until) {
             if write_buffer.is_full() {
                 return progress;
             }
@@ -110,7 +111,8 @@ impl JournalCursor {
             if is_change && self.revocation.must_wait(order) {
                 return Progress { awaits_change: true, ..progress };
             }
-            self.deliver(order, event, view, write_buffer, &mut progress);
+            let in_command = InCommand { event, next: events.peek().copied(), until: excerpt.until() };
+            self.deliver(order, in_command, view, write_buffer, &mut progress);
             progress.to = event.position;
             if is_change {
                 // A replay, and a client with unfinished changes, already have an interest that is newer than the event.
@@ -126,11 +128,12 @@ impl JournalCursor {
     fn deliver(
         &mut self,
         order: &ReadOrder,
-        event: &Event,
+        in_command: InCommand<'_>,
         view: &Machine,
         write_buffer: &mut WriteBuffer,
         progress: &mut Progress,
     ) {
+        let event = in_command.event;
         let Some(topic) = event.effect.topic() else { return };
         if let (Some(vanished), Effect::TopicRemoved(_)) = (&mut self.vanished, &event.effect) {
             if vanished.remove(topic, Channel::Listeners, event.position) {
@@ -179,7 +182,7 @@ impl JournalCursor {
             if topic.specification.is_tidy() && order.later.as_ref().is_some_and(leaves) {
                 return;
             }
-            match conflate(order, event, topic, view, progress.unsubscribed.len()) {
+            match conflate(order, in_command, topic, view, progress.unsubscribed.len()) {
                 Conflated::Sent => {}
                 Conflated::Skipped => {
                     progress.skipped += 1;

@@ -170,6 +170,32 @@ fn a_full_queue_makes_the_session_lag_and_join_again() {
 }
 
 #[test]
+fn a_slow_session_misses_no_message_and_no_value_of_a_transaction() {
+    let mut world = World::new();
+    for path in 0..3 {
+        world.take(&Step::Add { path, conflation: 1 });
+    }
+    world.take(&Step::Select { session: 2, selector: 0, select: true });
+    world.settle();
+    for _ in 0..2 * QUEUE_EVENTS {
+        world.take(&Step::Update { path: 2 });
+        world.take(&Step::FanOut);
+    }
+    // The last path has no topic.
+    for path in [0, 3] {
+        world.transact(&[path], true);
+    }
+    for paths in [[0, 1], [1, 0]] {
+        world.transact(&paths, false);
+    }
+    world.take(&Step::Updates { path: 0, count: 5 });
+    world.settle();
+    let received = world.receivers[&2].received.iter();
+    let values = received.filter(|it| matches!(it, Received::Value(..))).count();
+    assert_eq!(values, 2 + 4 + 2, "the messages, the transactions, and the newest of each burst");
+}
+
+#[test]
 fn a_waiting_value_of_an_always_topic_is_replaced() {
     let mut world = World::new();
     world.take(&Step::Add { path: 0, conflation: 2 });

@@ -19,7 +19,12 @@ use quorate_domain::command::entry::{Payload, Proposal};
 use quorate_domain::command::{AddTopic, Command, OpenSession, RemoveTopics, Select, SetByPath};
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Lineage, NodeId, Origin, Position, SessionId, TopicId};
+use quorate_domain::command::Transact;
+use quorate_domain::command::step::{Step as TransactionStep, StepAction};
+use quorate_domain::constraint::Constraint;
 use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::topic::headers::Headers;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::{Conflation, Specification, TopicType};
@@ -71,7 +76,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new() -> Self {
         let mut world = Self {
-            machine: Machine::new(),
+            machine: Machine::at_level(FeatureLevel::NEWEST),
             blocks: Vec::new(),
             fanout: Fanout::new(0),
             receivers: BTreeMap::new(),
@@ -170,6 +175,24 @@ impl World {
             })
             .collect();
         self.apply(commands);
+    }
+
+    /// One transaction of the first session, in which each step sets a topic or publishes a message.
+    pub(super) fn transact(&mut self, paths: &[usize], is_message: bool) {
+        let step = |path: &usize| {
+            let bytes = Some(bytes::Bytes::from_static(&[0; 8]));
+            let value = TypedValue { value_type: TopicType::Int64, bytes };
+            let action = match is_message {
+                true => StepAction::Publish { value, headers: Headers::default() },
+                false => StepAction::Set { specification: None, value },
+            };
+            let path = TopicPath::parse(PATHS[*path]).unwrap();
+            TransactionStep { path, constraint: Constraint::default(), action }
+        };
+        let command = Command::Transact(Transact::new(paths.iter().map(step).collect()).unwrap());
+        let origin = self.origin(1);
+        let outcomes = self.apply(vec![(origin, command)]);
+        assert!(!outcomes[0].is_rejected(), "{outcomes:?}");
     }
 
     /// The command, and at some later time (here: at once) its consequence, as the subscriber does.
