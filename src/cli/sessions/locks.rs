@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Subcommand;
-use rustix::process::{Pid, Signal, getppid, kill_process};
+use rustix::process::{Pid, getppid, setsid};
 
 use super::failure::Failure;
 use super::lease::{Lapse, lapses};
+use super::process_group::ProcessGroup;
 use super::watchdog::{self, Watchdog};
 use super::{list, output, runtime};
 use crate::output::Listing;
@@ -60,9 +61,8 @@ token is higher for each new holder. `quorate topics set --locked` uses both. QU
 Unless an administrator takes the lock away, the program exits before another session acquires the lock. A disconnected client loses its lock when \
 --reconnect-timeout expires. If no node responds, the program receives SIGTERM shortly before this timeout, and \
 SIGKILL at most 10 s after SIGTERM. Killing `quorate locks run` also kills the program. If `quorate locks run` stays \
-suspended for nearly the whole timeout, the program is killed as well. Child processes of the program are not stopped, \
-so a shell script should start its last \
-command with `exec`.
+suspended for nearly the whole timeout, the program is killed as well. These signals reach the program's whole process group. \
+Processes that the program leaves behind in that group are stopped before the lock is released.
 
 A lock named writer:PATH protects topics. While it is held, only updates made under the lock are accepted at \
 PATH and below.
@@ -246,6 +246,8 @@ fn become_program(holder: i32, program: &[String]) -> anyhow::Error {
         // It ended before the signal was set.
         return Failure::with(ExitCode::FAILED, "the holder of the lock has ended");
     }
+    // A new session has a process group, and can still read from the terminal, which a background group cannot.
+    let _has_own_group = setsid();
     let (file, arguments) = program.split_first().expect("the command line has a program");
     failed(program, &Command::new(file).args(arguments).exec())
 }
@@ -255,20 +257,20 @@ fn failed(program: &[String], error: &io::Error) -> anyhow::Error {
     Failure::with(ExitCode::FAILED, format!("{file}: {error}"))
 }
 
-/// Waits for a program. It gets SIGTERM when this command does, and has ended before another session has the lock: true if
+/// Waits for a program and its process group. It gets SIGTERM when this command does, and has ended before another session has the lock: true if
 /// that was the reason.
 async fn supervise(
     mut child: Child,
     lapses: impl Future<Output = Lapse>,
     mut stop: Pin<&mut impl Future<Output = ()>>,
 ) -> anyhow::Result<(ExitStatus, bool)> {
-    let process = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-    let send = |signal| {
-        // It may have ended by itself.
-        let _ = process.map(|process| kill_process(process, signal));
-    };
+    let group = ProcessGroup::of(&child);
     let supervisor = Supervisor::new("locks");
-    let mut waiting = std::pin::pin!(supervisor.blocking("program", move || child.wait()));
+    let mut waiting = std::pin::pin!(async {
+        let status = supervisor.blocking("program", move || child.wait()).await;
+        group.end_others().await;
+        status
+    });
     let mut lapses = std::pin::pin!(lapses);
     let mut is_stopped = false;
     let Lapse { reason, grace } = loop {
@@ -277,13 +279,13 @@ async fn supervise(
             status = &mut waiting => return Ok((status??, false)),
             () = &mut stop, if !is_stopped => {
                 is_stopped = true;
-                send(Signal::TERM);
+                group.terminate();
             }
             lapse = &mut lapses => break lapse,
         }
     };
     output::note(format!("{reason}: sending SIGTERM to the program"));
-    send(Signal::TERM);
+    group.terminate();
     if let Ok(status) = tokio::time::timeout(grace, &mut waiting).await {
         return Ok((status??, true));
     }
@@ -291,6 +293,6 @@ async fn supervise(
         "the program did not exit within {} s and is being killed",
         grace.as_secs()
     ));
-    send(Signal::KILL);
+    group.kill();
     Ok((waiting.await??, true))
 }

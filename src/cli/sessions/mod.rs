@@ -5,6 +5,7 @@ mod explain;
 mod lease;
 mod list;
 pub mod locks;
+mod process_group;
 pub mod requests;
 pub mod trees;
 mod usage;

@@ -1,17 +1,18 @@
 //! `quorate request`: sends requests to other clients, answers them by a program, lists the handlers.
 
 use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Subcommand;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
 use super::failure::{Failure, not_registered};
+use super::process_group::ProcessGroup;
 use super::{filter, list, output, runtime};
 use crate::output::Listing;
 use crate::profile::{ProfileArguments, watched};
@@ -296,21 +297,22 @@ async fn execute(
         .env("QUORATE_REQUEST_SESSION", request.sender().to_string())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
+        .process_group(0)
         .spawn()?;
     let given = request.value().map_or_else(Vec::new, |value| match value {
         Value::Binary(bytes) => bytes.to_vec(),
         value => value::to_text(value.value_type(), bytes_of(&value).as_deref()).into_bytes(),
     });
     let input = child.stdin.take();
-    let process = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+    let group = ProcessGroup::of(&child);
     // A program may print before it has read everything, and need not read at all.
     let writing =
         supervisor.blocking("input", move || input.map(|mut input| input.write_all(&given)));
     let reading = supervisor.blocking("program", move || child.wait_with_output());
     let running = async { tokio::join!(writing, reading) };
     let Ok((_written, output)) = tokio::time::timeout(timeout, running).await else {
-        // Others need its place. It may have ended by itself just now.
-        let _ = process.map(|process| kill_process(process, Signal::KILL));
+        // Others need its place.
+        group.kill();
         anyhow::bail!("no answer in {} s", timeout.as_secs_f64());
     };
     Ok(output??)

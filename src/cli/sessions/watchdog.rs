@@ -1,6 +1,7 @@
 //! A process that kills the program of `quorate locks run` when its lease ends, also while the command is suspended.
 //!
-//! The command sends each new end of the lease to the watchdog's standard input. The watchdog ends with that socket.
+//! The command sends each new end of the lease to the watchdog's standard input. If that socket closes, the command has
+//! been killed, and the watchdog kills the program too.
 //!
 //! ```text
 //! message = the program's process u64 · end of the lease u64, in milliseconds since the machine's start
@@ -13,8 +14,9 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Pid;
 
+use super::process_group::ProcessGroup;
 use quorate_runtime::clock::{milliseconds, since_boot};
 
 /// Between two readings of the clock: a timer does not count the time that the machine sleeps.
@@ -65,11 +67,11 @@ impl Drop for Watchdog {
     }
 }
 
-/// The watchdog's process: returns when the command has ended, or the program is killed.
+/// The watchdog's process: kills the program's process group when the lease or the command has ended.
 pub(super) fn watch() -> io::Result<()> {
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     socket.set_read_timeout(Some(CHECK_INTERVAL))?;
-    let mut lease = None;
+    let mut lease: Option<(Pid, Duration)> = None;
     loop {
         let mut message = [[0; 8]; 2];
         match socket.read_exact(message.as_flattened_mut()) {
@@ -80,12 +82,16 @@ pub(super) fn watch() -> io::Result<()> {
             }
             // Only when all renewals have been read.
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                if let Some((program, _)) = lease.filter(|(_, end)| since_boot() >= *end) {
-                    return Ok(kill_process(program, Signal::KILL)?);
+                if lease.is_some_and(|(_, end)| since_boot() >= end) {
+                    break;
                 }
             }
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
             Err(error) => return Err(error),
         }
     }
+    if let Some((program, _)) = lease {
+        ProcessGroup::led_by(program).kill();
+    }
+    Ok(())
 }

@@ -134,6 +134,25 @@ fn a_program_under_a_lock_ends_with_the_lock_and_with_the_command() {
 }
 
 #[test]
+fn the_children_of_a_program_end_with_its_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path());
+    for (end, signal) in [("wait", Some(Signal::TERM)), ("wait", Some(Signal::KILL)), ("", None)] {
+        // After a second, the watchdog knows the program.
+        let script = format!("sleep 100 & sleep 1; echo $!; {end}");
+        let mut command = cluster.start_command(&["locks", "--reconnect-timeout", "6", "run", "l", "--", "sh", "-c", &script]);
+        let mut line = String::new();
+        BufReader::new(command.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        if let Some(signal) = signal {
+            kill_process(Pid::from_child(&command.0), signal).unwrap();
+        }
+        cluster.answer(&["locks", "run", "l", "--", "true"]);
+        let child = Path::new("/proc").join(line.trim());
+        assert!(!line.is_empty() && !is_running(&child), "{signal:?}");
+    }
+}
+
+#[test]
 fn the_program_of_a_suspended_command_has_ended_before_another_one_begins() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path());
