@@ -18,13 +18,12 @@ use quorate_runtime::config::new_files;
 use quorate_runtime::supervisor::ExitCode;
 use quorate_runtime::telemetry::{event, exposition};
 
-/// The fields of these events may quote what a client sent: a value, a security rule, or a password in place of a name.
-const QUOTING_EVENTS: [&str; 5] = [
+/// The fields of these events may quote what a client sent: a value, or a password in place of a name.
+const QUOTING_EVENTS: [&str; 4] = [
     event::AUTHENTICATION_FAILED,
     event::CLIENT_REFUSED,
     event::MQTT_REFUSED,
     event::REMOTE_VALUE_REFUSED,
-    event::RULE_LOOKS_LIKE_WILDCARD,
 ];
 /// Below these levels libraries log what they send and receive.
 const LEVELS: [&str; 3] = ["INFO", "WARN", "ERROR"];

@@ -212,23 +212,21 @@ fn all_line_ends_mean_the_same() {
 }
 
 #[test]
-fn a_rule_whose_path_looks_like_a_pattern_draws_a_warning() {
-    let warnings = |script: &str| Script::parse(script).unwrap().warnings();
+fn a_rule_whose_path_looks_like_a_pattern_is_refused() {
+    let check = |script: &str| Script::parse(script).unwrap().check_paths();
     for (path, wildcard) in
         [("keys/#", "#"), ("a/+/b", "+"), ("dev*", "*"), ("home/%u", "%u"), ("id-%c/in", "%c")]
     {
-        let script = format!("\nisolate path {path:?}\nset \"R\" path {path:?} permissions []");
-        let found = warnings(&script);
-        assert_eq!(found.len(), 2, "{path}");
-        let beginning = format!("line 2: {wildcard} in the path {path:?} is not a wildcard");
-        assert!(found[0].starts_with(&beginning), "{found:?}");
+        for rule in [format!("isolate path {path:?}"), format!("set \"R\" path {path:?} permissions []")] {
+            let error = check(&format!("\n{rule}")).unwrap_err();
+            let beginning = format!("{wildcard} in the path {path:?} is not a wildcard");
+            assert!(error.line == 2 && error.problem.to_string().starts_with(&beginning), "{error}");
+        }
     }
     let harmless = r#"
         isolate path "%/c++/room#1"
         deisolate path "a/+"
         remove "R" permissions for path "a/+"
     "#;
-    assert!(warnings(harmless).is_empty());
-    let many = warnings(&"isolate path \"+\"\n".repeat(40));
-    assert_eq!((many.len(), many[32].ends_with(": 8")), (33, true));
+    assert_eq!(check(harmless), Ok(()));
 }

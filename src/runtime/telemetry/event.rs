@@ -421,10 +421,6 @@ events! {
     #[remedy = "The field `remote` is the client's address, `status` is the HTTP status of the answer, and `reason` \
         names the likely cause."]
     WEBSOCKET_REFUSED = "Q-416";
-    /// A path in a security script looks like a wildcard. The node found this while applying or checking the script.
-    #[remedy = "The rule applies only to its literal path, so topics that it was meant to protect may still be \
-        accessible. See [Paths have no wildcards](docs/reference/rules.md#paths-have-no-wildcards)."]
-    RULE_LOOKS_LIKE_WILDCARD = "Q-418";
     /// The topics of a remote server have been copied and are being kept up to date.
     #[remedy = "Nothing."]
     REMOTE_COPIED = "Q-420";

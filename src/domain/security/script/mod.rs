@@ -261,6 +261,15 @@ pub enum Problem {
         /// Who holds the lock.
         holder: String,
     },
+    /// The path of a new rule looks like a pattern.
+    #[error(
+        "{wildcard} in the path {path:?} is not a wildcard; write the branch itself, which covers all paths below it, or use a \
+         template"
+    )]
+    Wildcard { path: String, wildcard: &'static str },
+    /// A new role is probably a misspelling of another one.
+    #[error("the role {role:?} differs from the role {other:?} only in case; use one spelling")]
+    SimilarRole { role: String, other: String },
     /// A new script tries to switch a safeguard off.
     #[error("safeguards cannot be disabled; remove this statement")]
     SafeguardDisabled,

@@ -1,38 +1,25 @@
 //! Statements that are legal, but probably do not mean what their author thinks.
 
-use super::{Script, ScriptLine, Statement, quoted};
-
-/// The warnings about one script that are written out.
-const WARNINGS_MAX: usize = 32;
+use super::{Problem, Script, ScriptError, ScriptLine, Statement, quoted};
 
 impl Script {
-    /// One text for each of the first rules whose path looks like a pattern, and one that counts the others. Such a rule
-    /// applies only to its literal path, so one that is meant to close a branch leaves it open.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
-        let mut found =
-            self.statements.iter().filter_map(|ScriptLine { line, statement, .. }| {
-                let (Statement::PathPermissions { path, .. }
-                | Statement::Isolate(path)
-                | Statement::LimitBranches { below: path, .. }) = statement
-                else {
-                    return None;
-                };
-                Some((line, path, path.segments().find_map(wildcard_in)?))
-            });
-        let written = found.by_ref().take(WARNINGS_MAX).map(|(line, path, wildcard)| {
-            format!(
-                "line {line}: {wildcard} in the path {} is not a wildcard; the rule applies only to this literal path \
-                 and the paths below it",
-                quoted(path.as_str())
-            )
-        });
-        let mut warnings: Vec<String> = written.collect();
-        let more = found.count();
-        if more > 0 {
-            warnings.push(format!("further rules whose path looks like a wildcard: {more}"));
+    /// Refuses a rule whose path looks like a pattern. It would apply only to its literal path, so one that is meant to close a
+    /// branch would leave it open. Stored scripts can contain such rules.
+    ///
+    /// # Errors
+    /// [`ScriptError`] for the first such rule.
+    pub fn check_paths(&self) -> Result<(), ScriptError> {
+        for ScriptLine { line, column, statement } in &self.statements {
+            if let Statement::PathPermissions { path, .. }
+            | Statement::Isolate(path)
+            | Statement::LimitBranches { below: path, .. } = statement
+                && let Some(wildcard) = path.segments().find_map(wildcard_in)
+            {
+                let problem = Problem::Wildcard { path: path.as_str().to_owned(), wildcard };
+                return Err(ScriptError { line: *line, column: *column, problem });
+            }
         }
-        warnings
+        Ok(())
     }
 
     /// One text for each mapping whose claim is a URL behind a slash. As a JSON pointer, that finds nothing.

@@ -7,6 +7,7 @@ mod issuer;
 mod locks;
 mod providers;
 mod quotas;
+mod role_names;
 mod safeguards;
 mod standing;
 mod to_script;

@@ -51,7 +51,7 @@ pub(super) async fn change(
     patience: Duration,
 ) -> Result<Answer, Answer> {
     let script = parse(&change.script)?;
-    let mut warnings = script.warnings();
+    script.check_paths().map_err(|error| invalid(&error))?;
     let open = {
         let view = context.replication.view();
         let store = view.configuration().security().store();
@@ -69,16 +69,6 @@ pub(super) async fn change(
     };
     let unescaped: Vec<String> = script.unescaped_claims().collect();
     let answer = change_by(context, reader, change, script, patience).await?;
-    for text in &warnings {
-        let (principal, applied) = (&*reader.principal, !change.check);
-        tracing::warn!(
-            event = event::RULE_LOOKS_LIKE_WILDCARD,
-            principal,
-            applied,
-            text,
-            "the path of a security rule looks like a wildcard"
-        );
-    }
     for text in &open {
         let (principal, applied) = (&*reader.principal, !change.check);
         tracing::warn!(
@@ -89,7 +79,7 @@ pub(super) async fn change(
             "every principal can read the branches of a permission template"
         );
     }
-    warnings.extend(open);
+    let mut warnings = open;
     warnings.extend(mismatched);
     warnings.extend(unescaped);
     warnings.extend(doubtful.into_iter().flatten());
@@ -194,6 +184,7 @@ fn check_result(
     changed
         .check_holders(script, store)
         .and_then(|()| changed.check_locks(script, store, by))
+        .and_then(|()| changed.check_role_names(script, store))
         .map_err(|error| invalid(&error))?;
     // Otherwise no node could start from a snapshot of it.
     if !changed.is_restorable() {

@@ -34,22 +34,22 @@ async fn two_principals_with_one_client_identifier_have_separate_sessions() {
 }
 
 #[tokio::test]
-async fn a_page_that_asks_for_warnings_is_warned_of_a_path_with_a_wildcard() {
+async fn a_path_with_a_wildcard_is_refused_and_a_page_gets_warnings_only_on_request() {
     let node = Node::start().await;
     let (_gateway, address) = serve_web(&node).await;
     let (mut page, _) = Page::log_in(address, None).await;
-    let mut check = async |number: u64, path: &str, warns: bool| {
-        let script = format!("isolate path {path:?}");
+    let mut check = async |number: u64, script: &str, warns: bool| {
         let change = json!({ "id": "0", "script": script, "check": true, "warns": warns });
         let read = json!({ "deadline_ms": 10_000, "query": { "change_security": change } });
         page.send(&[json!({ "r": number, "read": read })]).await;
         page.next_with("r").await["reply"]["answer"].take()
     };
-    let answer = check(1, "keys/#", true).await;
-    let warning = answer["security_warned"]["warnings"][0].as_str().unwrap();
-    assert!(warning.contains("\"keys/#\" is not a wildcard"), "{warning}");
-    assert!(check(2, "keys/#", false).await["security_changed"].is_u64());
-    assert!(check(3, "keys", true).await["security_changed"].is_u64());
+    let answer = check(1, r#"isolate path "keys/#""#, false).await;
+    assert!(answer["refused"].to_string().contains("is not a wildcard"), "{answer}");
+    let misspelt = r#"limit each identity with role "USRE" to 2 connections"#;
+    let answer = check(2, misspelt, true).await;
+    assert!(answer["security_warned"]["warnings"][0].to_string().contains("USRE"), "{answer}");
+    assert!(check(3, misspelt, false).await["security_changed"].is_u64());
 }
 
 #[tokio::test]

@@ -1,0 +1,67 @@
+//! Refuses a role that is probably a misspelling, because a rule for it would apply to nobody.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::SecurityStore;
+use crate::security::script::{Problem, Script, ScriptError, quoted};
+
+impl SecurityStore {
+    /// Checks that a script has added no role to the `former` rules that differs from another role only in case.
+    ///
+    /// # Errors
+    /// [`ScriptError`] for the first statement with such a role.
+    pub fn check_role_names(&self, script: &Script, former: &Self) -> Result<(), ScriptError> {
+        let known = former.role_names();
+        let (old, new): (Vec<&str>, Vec<&str>) =
+            self.role_names().into_iter().partition(|role| known.contains(role));
+        let mut spellings: BTreeMap<String, &str> =
+            old.into_iter().map(|role| (role.to_lowercase(), role)).collect();
+        for role in new {
+            let Some(other) = spellings.insert(role.to_lowercase(), role) else { continue };
+            let name = quoted(role);
+            let first = script.statements.iter().find(|it| it.statement.to_string().contains(&name));
+            let (line, column) = first.map_or((1, 1), |it| (it.line, it.column));
+            let problem = Problem::SimilarRole { role: role.to_owned(), other: other.to_owned() };
+            return Err(ScriptError { line, column, problem });
+        }
+        Ok(())
+    }
+
+    /// The roles that any rule gives to somebody, or gives something to.
+    fn role_names(&self) -> BTreeSet<&str> {
+        let mapped = self.issuers().flat_map(|(name, _)| self.role_mappings(name)).map(|it| it.2);
+        let lists = [&self.anonymous_roles, &self.named_roles, &self.allowed_roles]
+            .into_iter()
+            .chain(self.roles.values().flat_map(|role| [&role.includes, &role.ticket_roles]))
+            .chain(self.reserved.values())
+            .chain(self.principals.values().map(|principal| &principal.roles))
+            .chain(self.issuers().map(|(_, issuer)| &issuer.roles))
+            .chain(self.authorities.values().map(|authority| &authority.roles));
+        (lists.flatten().chain(mapped.flatten()))
+            .chain(self.roles.keys())
+            .chain(self.paths.values().flat_map(|of_path| of_path.keys()))
+            .chain(self.templates.keys())
+            .map(String::as_str)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_spelling_of_a_role_is_refused() {
+        let change = |former: &SecurityStore, text: &str| {
+            let script = Script::parse(text).unwrap();
+            let store = former.changed(&script, "admin").unwrap();
+            let line = store.check_role_names(&script, former).err().map(|error| error.line);
+            (store, line)
+        };
+        let denial = "isolate path \"b\"\nset \"Client\" path \"a\" permissions []";
+        let (stored, line) = change(&SecurityStore::defaults(), denial);
+        assert_eq!(line, Some(2));
+        assert_eq!(change(&stored, "set \"Client\" includes [\"OTHER\"]").1, None);
+        assert_eq!(change(&stored, "set \"USER\" ticket roles [\"user\"]").1, Some(1));
+    }
+}
