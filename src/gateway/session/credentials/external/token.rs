@@ -253,7 +253,7 @@ impl<'a> Token<'a> {
         (name, issuer): (&str, &Issuer),
         now_ms: u64,
     ) -> Result<Identity, Fault> {
-        self.check_purpose(store, issuer)?;
+        self.check_purpose(issuer)?;
         let principal = self.principal(name, issuer)?;
         let (issued_ms, until_ms) = self.validity(now_ms)?;
         let issued_ms = issued_ms + 1_000 * u64::from(issuer.options.backdated_seconds);
@@ -273,7 +273,7 @@ impl<'a> Token<'a> {
     }
 
     /// Refuses tokens that the issuer has signed for something other than a login here (RFC 8725, section 3.11).
-    fn check_purpose(&self, store: &SecurityStore, issuer: &Issuer) -> Result<(), Fault> {
+    fn check_purpose(&self, issuer: &Issuer) -> Result<(), Fault> {
         let normal =
             |kind: &str| kind.to_ascii_lowercase().trim_start_matches("application/").to_owned();
         let kind = normal(self.header.get("typ").and_then(Value::as_str).unwrap_or_default());
