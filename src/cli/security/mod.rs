@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::json;
 
-use self::roles::{similar_roles, unknown_roles};
+use self::roles::unknown_roles;
 use super::failure::Failure;
 use super::profile::ProfileArguments;
 use super::sessions::control::property;
@@ -245,12 +245,6 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
         for role in unknown {
             let role = quoted(&role);
             output::note(format!("the role {role} has no permissions; check its name"));
-        }
-        for (role, other) in similar_roles(script, &rules.script) {
-            let (role, other) = (quoted(&role), quoted(&other));
-            output::note(format!(
-                "warning: {role} and {other} are different roles, because role names are case-sensitive"
-            ));
         }
     }
     Ok(version)

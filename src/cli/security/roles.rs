@@ -11,17 +11,6 @@ pub(super) fn unknown_roles(script: &str, rules: &str) -> BTreeSet<String> {
     &(&mentioned - &script.defined) - &rules.defined
 }
 
-/// Roles for which a script has rules but that nobody has, each with a role whose name differs only in case.
-pub(super) fn similar_roles(script: &str, rules: &str) -> Vec<(String, String)> {
-    let (script, rules) = (Roles::of(script), Roles::of(rules));
-    let assigned = &script.assigned | &rules.assigned;
-    let with_similar = |role: &String| {
-        let mut others = assigned.iter().chain(&rules.defined).filter(|other| *other != role);
-        Some((role.clone(), others.find(|other| other.eq_ignore_ascii_case(role))?.clone()))
-    };
-    script.defined.difference(&assigned).filter_map(with_similar).collect()
-}
-
 /// The roles that a script mentions.
 #[derive(Default)]
 struct Roles {
@@ -86,14 +75,5 @@ mod tests {
             ["OPERATER", "OPERATOR"].map(|role| unknown_roles(&limit(role), rules).len()),
             [1, 0]
         );
-    }
-
-    #[test]
-    fn a_rule_for_a_role_in_the_wrong_case_is_found() {
-        let rules = "set roles for named sessions [\"CLIENT\"]";
-        let found =
-            |role: &str| similar_roles(&format!("set {role:?} path \"x\" permissions []"), rules);
-        assert_eq!(found("client"), [("client".to_owned(), "CLIENT".to_owned())]);
-        assert!(found("CLIENT").is_empty() && found("NEW").is_empty());
     }
 }
