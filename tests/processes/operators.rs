@@ -228,24 +228,6 @@ fn tokens_that_a_replacement_of_the_rules_leaves_out_are_named() {
 }
 
 #[test]
-fn a_template_whose_branches_every_principal_can_read_draws_a_warning() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = LoneNode::new(dir.path(), dir.path()).start(&[]).serves();
-    let profile = profile(&node, dir.path());
-    let file = dir.path().join("rules");
-    let warns = |script: &str| {
-        fs::write(&file, script).unwrap();
-        let (code, _, error) = quorate(&profile, &["security", "check", file.to_str().unwrap()]);
-        assert_eq!(code, Some(0), "{error}");
-        error.contains("every principal can read all branches")
-    };
-    let template = r#"set "USER" template "users/{$Subject}" permissions [READ_TOPIC]"#;
-    assert!(warns(template));
-    assert!(!warns(&format!("isolate path \"users\"\n{template}")));
-    node.stop();
-}
-
-#[test]
 fn a_program_answers_requests_to_its_path_and_to_its_session() {
     let dir = tempfile::tempdir().unwrap();
     let node = LoneNode::new(dir.path(), dir.path()).start(&[]).serves();

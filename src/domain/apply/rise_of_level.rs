@@ -26,8 +26,10 @@ pub(crate) fn adopt_safe_defaults(
         configuration.count_change_of_rights();
         effects.push(Effect::Configuration);
     }
-    // Safeguards do not concern views, so these need not be applied anew.
-    views.restore_rights(configuration.security());
+    // Safeguards do not concern views, so only templates make it necessary to apply them anew.
+    if configuration.security().store().templates().is_empty() {
+        views.restore_rights(configuration.security());
+    }
     if !has_revisions {
         return;
     }

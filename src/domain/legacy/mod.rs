@@ -155,6 +155,8 @@ pub struct Rules {
     pub authors_have_present_roles: bool,
     /// Equal and transient values restart the timer of `no updates`. Earlier only a new stored value does.
     pub every_write_restarts_timer: bool,
+    /// Default path permissions stop at the prefix of a template, except for administrators. Earlier they reach its branches.
+    pub templates_are_private: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -240,6 +242,7 @@ impl Rules {
             withdrawals_end_sessions: level >= FeatureLevel::SAFE_DEFAULTS.0,
             authors_have_present_roles: level >= FeatureLevel::SAFE_DEFAULTS.0,
             every_write_restarts_timer: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            templates_are_private: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

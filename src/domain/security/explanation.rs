@@ -28,6 +28,8 @@ pub enum Rule {
     },
     /// The path or an ancestor is isolated, and nothing is assigned up to there.
     Isolated(String),
+    /// The path or an ancestor is the prefix of a template, and the roles have no assignment that covers it.
+    Private(String),
     /// No path decides; the roles that have the permission by default.
     Default(Vec<String>),
 }
@@ -90,6 +92,7 @@ impl SecurityStore {
     ) -> (bool, Rule) {
         let roles = self.closure(identity.roles());
         let bound = self.bound_for(identity, &roles);
+        let closed = self.closed_prefixes(&roles);
         for place in upwards(path) {
             let assigned = self.paths().get(place).into_iter().flatten();
             let literal = assigned.map(|(role, set)| (role.as_str(), *set));
@@ -117,6 +120,9 @@ impl SecurityStore {
             }
             if self.isolated().contains(place) {
                 return (false, Rule::Isolated(place.to_owned()));
+            }
+            if closed.contains(place) {
+                return (false, Rule::Private(place.to_owned()));
             }
         }
         let has = |role: &&str| {
@@ -193,6 +199,12 @@ impl fmt::Display for Rule {
                 write!(
                     to,
                     "{path} is isolated: assignments above it do not count, and the roles have none there"
+                )
+            }
+            Self::Private(path) => {
+                write!(
+                    to,
+                    "{path} is the prefix of a template: default path permissions do not count there, and the roles have no assignment"
                 )
             }
             Self::Default(roles) => {

@@ -7,7 +7,7 @@ use imbl::Vector;
 
 use super::logins::Logins;
 use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
-use super::store::{ConsoleTokens, SecurityStore};
+use super::store::{ConsoleTokens, Leniency, SecurityStore};
 use crate::id::Index;
 use crate::legacy::Rules;
 use crate::limits;
@@ -105,10 +105,13 @@ impl VersionedStore {
 
     /// Takes the rules of the cluster's feature level.
     pub(crate) fn follow_level(&mut self, rules: &Rules) {
-        let are_optional = !rules.safeguards_always_apply;
+        let leniency = Leniency {
+            has_optional_safeguards: !rules.safeguards_always_apply,
+            has_open_templates: !rules.templates_are_private,
+        };
         for store in [&mut self.store, &mut self.base] {
-            if store.are_safeguards_optional != are_optional {
-                Arc::make_mut(store).are_safeguards_optional = are_optional;
+            if store.leniency != leniency {
+                Arc::make_mut(store).leniency = leniency;
             }
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! A permission on a path is decided at the nearest path, from the path itself upwards, at which any of the roles
 //! has an assignment: what the roles are assigned there, taken together, is all they may do. A path that is isolated
-//! ends the search with nothing. Where no path decides, the default path permissions of all roles hold.
+//! ends the search with nothing. Where no path decides, the default path permissions of all roles hold, except
+//! at and below the prefix of a template.
 //!
 //! A template is an assignment at the path that the client's identity fills in. If it cannot be filled, it is an empty
 //! assignment at its literal prefix.
@@ -326,6 +327,7 @@ impl SecurityStore {
         let bound_properties = self.bound_properties().map(str::to_owned).collect();
         let mut rights = Shared { isolated, reserved, bound_properties, ..Shared::default() };
         rights.safeguards = self.safeguards();
+        rights.isolated.extend(self.closed_prefixes(&roles).into_iter().map(str::to_owned));
         for (group, admitted) in self.reserved() {
             if admitted.iter().any(|role| roles.contains(role.as_str())) {
                 rights.joinable.insert(group.clone());

@@ -432,11 +432,6 @@ events! {
     /// A value from a remote server is invalid in this cluster. The local copy of the topic keeps its previous value.
     #[remedy = "Read the error. The remote cluster's version of Quorate either has different limits or has a bug."]
     REMOTE_VALUE_REFUSED = "Q-422";
-    /// A permission template gives users their own branches, but every principal can read these branches. The node found this while applying or checking a security script.
-    #[remedy = "If the branches should be private, isolate the path above them, so that they no longer inherit \
-        permissions from higher up in the topic tree. For example, add `isolate path \"users\"` for the template \
-        `users/{$Subject}`. See [Permission templates](docs/reference/rules.md#permission-templates)."]
-    TEMPLATE_IS_READABLE = "Q-423";
     /// The keys of a token issuer have changed, or were read again after a failure.
     #[remedy = "Nothing."]
     ISSUER_KEYS_READ = "Q-424";

@@ -96,6 +96,7 @@ scenarios! {
     rights::withdrawals_end_sessions, 9: [true; 4] => [false, true, false, false];
     rights::authors_have_present_roles, 9: [[2; 2]; 4] => [[1; 2], [2; 2], [0; 2], [0; 2]];
     topics::every_write_restarts_timer, 9: [1, 1] => [0, 1];
+    rights::templates_are_private, 9: [true; 4] => [false, true, true, true];
 }
 
 #[test]

@@ -12,6 +12,8 @@ use crate::constraint::Constraint;
 use crate::id::SessionId;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
+use crate::security::identity::Identity;
+use crate::security::permission::PathPermission;
 use crate::security::store::Token;
 use crate::session::profile::{EXPIRY_TIME, ProfileChange};
 use crate::topic::specification::TopicType;
@@ -184,6 +186,22 @@ pub(super) fn authors_have_present_roles(fixture: &mut Fixture) -> [[usize; 2]; 
         let view = older.machine.views().named("mine").unwrap().definition();
         let (_, policy) = older.machine.topics().removals().after(None).next().unwrap();
         [view.roles.len(), policy.author.as_ref().unwrap().roles.len()]
+    })
+}
+
+/// Returns who can read a user's branch: a visitor, an administrator, a role with an assignment above the template, and the user.
+pub(super) fn templates_are_private(fixture: &mut Fixture) -> [bool; 4] {
+    fixture.run_script(
+        r#"set "USER" template "app/users/{$Principal}" permissions [READ_TOPIC]
+        set "BACKEND" path "app" permissions [READ_TOPIC]"#,
+    );
+    let store = fixture.machine.configuration().security().store();
+    ["ANONYMOUS", "ADMINISTRATOR", "BACKEND", "USER"].map(|role| {
+        let (roles, read) = ([role.to_owned()], PathPermission::ReadTopic);
+        let identity = Identity::named("ann", &roles);
+        let may = store.rights_of(identity).may(read, "app/users/ann/diary");
+        assert_eq!(store.explain_for(identity, read, "app/users/ann/diary").0, may);
+        may
     })
 }
 

@@ -27,7 +27,7 @@ impl SecurityStore {
     pub fn replaced(&self, script: &Script, by: &str) -> Result<Self, ScriptError> {
         // As if nobody had locked anything: what is locked is compared below.
         let mut store =
-            Self { are_safeguards_optional: self.are_safeguards_optional, ..Self::default() };
+            Self { leniency: self.leniency, ..Self::default() };
         store.execute_all(script, by)?;
         let end = |problem| ScriptError { line: 1, column: 1, problem };
         for (name, role) in &self.roles {

@@ -94,9 +94,16 @@ pub struct SecurityStore {
     /// Those that scripts have enabled.
     safeguards: Safeguards,
     /// Follows from the feature level, so it is not part of the script that makes the store.
-    pub(super) are_safeguards_optional: bool,
+    pub(super) leniency: Leniency,
     /// Not part of the script that makes the store.
     console_tokens: ConsoleTokens,
+}
+
+/// What an earlier feature level allows. A store outside a cluster allows none of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Leniency {
+    pub(super) has_optional_safeguards: bool,
+    pub(super) has_open_templates: bool,
 }
 
 /// What a role may do where no path decides.

@@ -7,14 +7,14 @@ use crate::security::script::{Script, Statement};
 impl SecurityStore {
     /// The safeguards that apply to commands.
     pub(crate) fn safeguards(&self) -> Safeguards {
-        if self.are_safeguards_optional { self.safeguards } else { Safeguards::all() }
+        if self.leniency.has_optional_safeguards { self.safeguards } else { Safeguards::all() }
     }
 
     /// The rules as an operator sees them, without statements that have no effect.
     #[must_use]
     pub fn to_effective_script(&self) -> Script {
         let mut script = self.to_script();
-        if !self.are_safeguards_optional {
+        if !self.leniency.has_optional_safeguards {
             let is_idle = |statement: &Statement| matches!(statement, Statement::SetSafeguard { .. });
             script.statements.retain(|line| !is_idle(&line.statement));
         }

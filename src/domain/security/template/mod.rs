@@ -1,6 +1,6 @@
 //! Paths with placeholders, by which one rule gives each session another branch.
 
-mod open;
+mod private;
 
 use std::fmt;
 

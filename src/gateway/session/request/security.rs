@@ -30,7 +30,6 @@ use quorate_protocol::read::security::{
     AUDIT_EVENTS_MAX, AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, RulesPage,
     SecurityChange, SecurityRevision, SecurityRules, TokenRequest, WARNINGS_LISTED_MAX,
 };
-use quorate_runtime::telemetry::event;
 
 /// Passwords in clear text that one script may have: to hash each takes tens of milliseconds.
 const PASSWORDS_MAX: usize = 64;
@@ -52,11 +51,6 @@ pub(super) async fn change(
 ) -> Result<Answer, Answer> {
     let script = parse(&change.script)?;
     script.check_paths().map_err(|error| invalid(&error))?;
-    let open = {
-        let view = context.replication.view();
-        let store = view.configuration().security().store();
-        store.open_templates(&script, change.replaces, &reader.principal)
-    };
     let doubtful = {
         let view = context.replication.shared_view();
         let store = view.configuration().security().store();
@@ -69,18 +63,7 @@ pub(super) async fn change(
     };
     let unescaped: Vec<String> = script.unescaped_claims().collect();
     let answer = change_by(context, reader, change, script, patience).await?;
-    for text in &open {
-        let (principal, applied) = (&*reader.principal, !change.check);
-        tracing::warn!(
-            event = event::TEMPLATE_IS_READABLE,
-            principal,
-            applied,
-            text,
-            "every principal can read the branches of a permission template"
-        );
-    }
-    let mut warnings = open;
-    warnings.extend(mismatched);
+    let mut warnings = mismatched;
     warnings.extend(unescaped);
     warnings.extend(doubtful.into_iter().flatten());
     warnings.truncate(WARNINGS_LISTED_MAX);

@@ -160,17 +160,6 @@ fn the_user_of_a_backend_is_explained_with_its_ticket_roles() {
     assert_eq!(store.assumed_roles_of("chat:ann"), Some(vec!["USER".to_owned()]));
 }
 
-#[test]
-fn a_template_whose_branches_every_principal_reads_draws_a_warning() {
-    let script = Script::parse(RULES).unwrap();
-    let warnings = SecurityStore::defaults().open_templates(&script, false, "admin");
-    let expected = "line 6: every principal can read all branches of the template \"tenants/{Tenant}\", because CLIENT \
-        can read \"tenants\"; to keep them private, add: isolate path \"tenants\"";
-    assert_eq!(warnings, [expected]);
-    let closed = store_of("isolate path \"tenants\"");
-    assert!(closed.open_templates(&script, false, "admin").is_empty());
-}
-
 fn apply_rules(fixture: &mut Fixture, script: &str) {
     let expected = fixture.machine.configuration().security().version();
     let (script, sample) = (script.to_owned(), ChangeSecurity::sample());

@@ -45,7 +45,9 @@ struct Rules<'a> {
 }
 
 /// A principal follows all its permissions, so a cluster that has only the first scripts allows nothing more.
-pub(super) fn scripts(accounts: &[Account], to: &mut Translation) -> anyhow::Result<Vec<String>> {
+pub(super) fn scripts(accounts: &mut [Account], to: &mut Translation) -> anyhow::Result<Vec<String>> {
+    assign_at_prefixes(accounts);
+    let accounts = &*accounts;
     let mut rules = Rules::default();
     for Account { user, grants } in accounts {
         for (branch, access) in &grants.branches {
@@ -83,6 +85,25 @@ pub(super) fn scripts(accounts: &[Account], to: &mut Translation) -> anyhow::Res
         to.note(&Place::of("rules.txt"), what, why);
     }
     Ok(scripts)
+}
+
+/// Repeats each account's default access at the prefixes of templates, where default path permissions stop.
+fn assign_at_prefixes(accounts: &mut [Account]) {
+    let mut holders: BTreeMap<Branch, usize> = BTreeMap::new();
+    for Account { user, grants } in &*accounts {
+        for branch in grants.branches.keys() {
+            let Some(template) = template_of(user.as_ref(), branch) else { continue };
+            let prefix = branch.iter().take(template.prefix().split('/').count());
+            *holders.entry(prefix.cloned().collect()).or_default() += 1;
+        }
+    }
+    for (prefix, _) in holders.iter().filter(|(_, count)| **count > 1) {
+        for Account { grants, .. } in &mut *accounts {
+            if !grants.branches.keys().any(|branch| prefix.starts_with(branch)) {
+                grants.branches.insert(prefix.clone(), grants.default);
+            }
+        }
+    }
 }
 
 impl<'a> Rules<'a> {
