@@ -46,11 +46,11 @@ pub(super) fn translate(
     let installation = Installation::of(conf);
     let conf = conf::read(&installation, to)?;
     options::translate(&conf.others, to)?;
-    let accounts = match listeners::translate(&conf, &installation, to)? {
+    let mut accounts = match listeners::translate(&conf, &installation, to)? {
         Some(policy) => accounts_of(&policy, &installation, to)?,
         None => Vec::new(),
     };
-    Ok((name, script::scripts(&accounts, to)?))
+    Ok((name, script::scripts(&mut accounts, to)?))
 }
 
 /// Everybody who may connect under a policy, with their permissions.
