@@ -6,17 +6,19 @@ use super::SecurityStore;
 use crate::security::script::{Problem, Script, ScriptError, quoted};
 
 impl SecurityStore {
-    /// Checks that a script has added no role to the `former` rules that differs from another role only in case.
+    /// Checks that a script has added no role to the `former` rules that differs from another role only in case, and that has
+    /// no rules or no holders.
     ///
     /// # Errors
     /// [`ScriptError`] for the first statement with such a role.
     pub fn check_role_names(&self, script: &Script, former: &Self) -> Result<(), ScriptError> {
-        let known = former.role_names();
-        let (old, new): (Vec<&str>, Vec<&str>) =
-            self.role_names().into_iter().partition(|role| known.contains(role));
+        let (given, defined) = (self.given_roles(), self.defined_roles());
+        let known = &former.given_roles() | &former.defined_roles();
+        let is_meant = |role: &&str| known.contains(role) || given.contains(role) && defined.contains(role);
+        let (meant, doubtful): (Vec<&str>, Vec<&str>) = given.union(&defined).copied().partition(is_meant);
         let mut spellings: BTreeMap<String, &str> =
-            old.into_iter().map(|role| (role.to_lowercase(), role)).collect();
-        for role in new {
+            meant.into_iter().map(|role| (role.to_lowercase(), role)).collect();
+        for role in doubtful {
             let Some(other) = spellings.insert(role.to_lowercase(), role) else { continue };
             let name = quoted(role);
             let first = script.statements.iter().find(|it| it.statement.to_string().contains(&name));
@@ -27,18 +29,22 @@ impl SecurityStore {
         Ok(())
     }
 
-    /// The roles that any rule gives to somebody, or gives something to.
-    fn role_names(&self) -> BTreeSet<&str> {
+    /// The roles that any rule gives to somebody.
+    fn given_roles(&self) -> BTreeSet<&str> {
         let mapped = self.issuers().flat_map(|(name, _)| self.role_mappings(name)).map(|it| it.2);
         let lists = [&self.anonymous_roles, &self.named_roles, &self.allowed_roles]
             .into_iter()
             .chain(self.roles.values().flat_map(|role| [&role.includes, &role.ticket_roles]))
-            .chain(self.reserved.values())
             .chain(self.principals.values().map(|principal| &principal.roles))
             .chain(self.issuers().map(|(_, issuer)| &issuer.roles))
             .chain(self.authorities.values().map(|authority| &authority.roles));
-        (lists.flatten().chain(mapped.flatten()))
-            .chain(self.roles.keys())
+        lists.flatten().chain(mapped.flatten()).map(String::as_str).collect()
+    }
+
+    /// The roles to which any rule gives something.
+    fn defined_roles(&self) -> BTreeSet<&str> {
+        (self.roles.keys())
+            .chain(self.reserved.values().flatten())
             .chain(self.paths.values().flat_map(|of_path| of_path.keys()))
             .chain(self.templates.keys())
             .map(String::as_str)
@@ -62,6 +68,8 @@ mod tests {
         let (stored, line) = change(&SecurityStore::defaults(), denial);
         assert_eq!(line, Some(2));
         assert_eq!(change(&stored, "set \"Client\" includes [\"OTHER\"]").1, None);
+        let used = "set \"client\" permissions []\nset roles for named sessions [\"client\"]";
+        assert_eq!(change(&stored, used).1, None);
         assert_eq!(change(&stored, "set \"USER\" ticket roles [\"user\"]").1, Some(1));
     }
 }
