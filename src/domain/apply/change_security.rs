@@ -180,7 +180,13 @@ impl ChangeSecurity {
             follow_providers(before.store(), now.store(), sessions, effects);
         }
         if context.rules.withdrawals_end_sessions {
-            follow_credentials(before.store(), now.store(), context.wall_time_ms, sessions, effects);
+            follow_credentials(
+                before.store(),
+                now.store(),
+                context.wall_time_ms,
+                sessions,
+                effects,
+            );
         }
         if context.rules.authors_have_present_roles {
             follow_authors(before.store(), now, topics, views);

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::command::CommandError;
 use super::credentials::end_sessions_of;
+use crate::command::CommandError;
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::InternalRules;
 use crate::command::samples::Choices;

@@ -217,10 +217,15 @@ fn a_rule_whose_path_looks_like_a_pattern_is_refused() {
     for (path, wildcard) in
         [("keys/#", "#"), ("a/+/b", "+"), ("dev*", "*"), ("home/%u", "%u"), ("id-%c/in", "%c")]
     {
-        for rule in [format!("isolate path {path:?}"), format!("set \"R\" path {path:?} permissions []")] {
+        for rule in
+            [format!("isolate path {path:?}"), format!("set \"R\" path {path:?} permissions []")]
+        {
             let error = check(&format!("\n{rule}")).unwrap_err();
             let beginning = format!("{wildcard} in the path {path:?} is not a wildcard");
-            assert!(error.line == 2 && error.problem.to_string().starts_with(&beginning), "{error}");
+            assert!(
+                error.line == 2 && error.problem.to_string().starts_with(&beginning),
+                "{error}"
+            );
         }
     }
     let harmless = r#"

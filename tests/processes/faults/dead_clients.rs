@@ -140,7 +140,17 @@ fn the_children_of_a_program_end_with_its_lock() {
     for (end, signal) in [("wait", Some(Signal::TERM)), ("wait", Some(Signal::KILL)), ("", None)] {
         // After a second, the watchdog knows the program.
         let script = format!("sleep 100 & sleep 1; echo $!; {end}");
-        let mut command = cluster.start_command(&["locks", "--reconnect-timeout", "6", "run", "l", "--", "sh", "-c", &script]);
+        let mut command = cluster.start_command(&[
+            "locks",
+            "--reconnect-timeout",
+            "6",
+            "run",
+            "l",
+            "--",
+            "sh",
+            "-c",
+            &script,
+        ]);
         let mut line = String::new();
         BufReader::new(command.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
         if let Some(signal) = signal {

@@ -5,8 +5,8 @@ use super::wills::{has_will, set_will, will};
 use super::{ANN, END_USERS, refusal};
 use crate::apply::fixture::{Fixture, ONE, path, plain, set, string, with};
 use crate::command::{
-    AddTopic, Command, ControlSessions, NodeStarted, OpenSession, PutView, RemoveTopics, SessionControl, SetAnonymous, SetConsoleToken, SetPassword,
-    SetTopic,
+    AddTopic, Command, ControlSessions, NodeStarted, OpenSession, PutView, RemoveTopics,
+    SessionControl, SetAnonymous, SetConsoleToken, SetPassword, SetTopic,
 };
 use crate::constraint::Constraint;
 use crate::id::SessionId;

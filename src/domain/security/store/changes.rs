@@ -26,8 +26,7 @@ impl SecurityStore {
     /// [`ScriptError`], also when it changes what only another principal can change.
     pub fn replaced(&self, script: &Script, by: &str) -> Result<Self, ScriptError> {
         // As if nobody had locked anything: what is locked is compared below.
-        let mut store =
-            Self { leniency: self.leniency, ..Self::default() };
+        let mut store = Self { leniency: self.leniency, ..Self::default() };
         store.execute_all(script, by)?;
         let end = |problem| ScriptError { line: 1, column: 1, problem };
         for (name, role) in &self.roles {

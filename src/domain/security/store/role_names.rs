@@ -14,14 +14,17 @@ impl SecurityStore {
     pub fn check_role_names(&self, script: &Script, former: &Self) -> Result<(), ScriptError> {
         let (given, defined) = (self.given_roles(), self.defined_roles());
         let known = &former.given_roles() | &former.defined_roles();
-        let is_meant = |role: &&str| known.contains(role) || given.contains(role) && defined.contains(role);
-        let (meant, doubtful): (Vec<&str>, Vec<&str>) = given.union(&defined).copied().partition(is_meant);
+        let is_meant =
+            |role: &&str| known.contains(role) || given.contains(role) && defined.contains(role);
+        let (meant, doubtful): (Vec<&str>, Vec<&str>) =
+            given.union(&defined).copied().partition(is_meant);
         let mut spellings: BTreeMap<String, &str> =
             meant.into_iter().map(|role| (role.to_lowercase(), role)).collect();
         for role in doubtful {
             let Some(other) = spellings.insert(role.to_lowercase(), role) else { continue };
             let name = quoted(role);
-            let first = script.statements.iter().find(|it| it.statement.to_string().contains(&name));
+            let first =
+                script.statements.iter().find(|it| it.statement.to_string().contains(&name));
             let (line, column) = first.map_or((1, 1), |it| (it.line, it.column));
             let problem = Problem::SimilarRole { role: role.to_owned(), other: other.to_owned() };
             return Err(ScriptError { line, column, problem });

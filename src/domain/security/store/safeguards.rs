@@ -15,7 +15,8 @@ impl SecurityStore {
     pub fn to_effective_script(&self) -> Script {
         let mut script = self.to_script();
         if !self.leniency.has_optional_safeguards {
-            let is_idle = |statement: &Statement| matches!(statement, Statement::SetSafeguard { .. });
+            let is_idle =
+                |statement: &Statement| matches!(statement, Statement::SetSafeguard { .. });
             script.statements.retain(|line| !is_idle(&line.statement));
         }
         script

@@ -11,19 +11,28 @@ impl SecurityStore {
 
     /// Whether a principal or provider of the earlier rules is gone, or gives other roles.
     pub(crate) fn may_have_changed_roles(&self, before: &Self) -> bool {
-        before.principals().any(|(name, it)| self.principal(name).is_none_or(|now| now.roles != it.roles))
-            || before.issuers().any(|(name, it)| self.issuer(name).is_none_or(|now| now.roles != it.roles))
-            || before.authorities().any(|(name, it)| self.authority(name).is_none_or(|now| now.roles != it.roles))
+        before
+            .principals()
+            .any(|(name, it)| self.principal(name).is_none_or(|now| now.roles != it.roles))
+            || before
+                .issuers()
+                .any(|(name, it)| self.issuer(name).is_none_or(|now| now.roles != it.roles))
+            || before
+                .authorities()
+                .any(|(name, it)| self.authority(name).is_none_or(|now| now.roles != it.roles))
             || before.named_roles != self.named_roles
             || before.roles_of("") != self.roles_of("")
     }
 
     /// Whether a principal, its backend or its provider is in the earlier rules, but not in these.
     pub(crate) fn has_removed(&self, before: &Self, principal: &str) -> bool {
-        let is_gone = |name: &str| before.principal(name).is_some() && self.principal(name).is_none();
-        let is_backend_gone = principal.split_once(':').is_some_and(|(backend, _)| is_gone(backend));
+        let is_gone =
+            |name: &str| before.principal(name).is_some() && self.principal(name).is_none();
+        let is_backend_gone =
+            principal.split_once(':').is_some_and(|(backend, _)| is_gone(backend));
         is_gone(principal)
             || is_backend_gone && before.is_ticket_user(principal)
-            || before.split_external(principal).is_some() && self.split_external(principal).is_none()
+            || before.split_external(principal).is_some()
+                && self.split_external(principal).is_none()
     }
 }

@@ -111,8 +111,7 @@ impl SecurityStore {
     #[must_use]
     pub fn is_restorable(&self) -> bool {
         Self::restore(&self.to_script().to_string()).is_ok_and(|restored| {
-            let (console_tokens, leniency) =
-                (self.console_tokens.clone(), self.leniency);
+            let (console_tokens, leniency) = (self.console_tokens.clone(), self.leniency);
             *self == Self { console_tokens, leniency, ..restored }
         })
     }

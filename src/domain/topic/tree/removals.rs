@@ -198,7 +198,10 @@ impl RemovalTable {
     }
 
     /// Gives authors the roles that `changed` returns for their principal and their roles.
-    pub(crate) fn change_roles(&mut self, changed: impl Fn(&str, &[String]) -> Option<Vec<String>>) {
+    pub(crate) fn change_roles(
+        &mut self,
+        changed: impl Fn(&str, &[String]) -> Option<Vec<String>>,
+    ) {
         let authors: Vec<(TopicId, PolicyAuthor)> = (self.records.iter())
             .filter_map(|(topic, record)| {
                 let PolicyAuthor { principal, roles } = record.author.as_deref()?;

@@ -35,7 +35,9 @@ impl InCommand<'_> {
         let Position { index, ordinal } = self.event.position;
         let is_written = |topic: &TopicInfo| view.topics().is_written(topic);
         let is_followed = || match self.next {
-            Some(next) => next.position.index == index && next.effect.topic().is_some_and(is_written),
+            Some(next) => {
+                next.position.index == index && next.effect.topic().is_some_and(is_written)
+            }
             None => self.until.index <= index,
         };
         (ordinal > 0 || !self.event.last && is_followed()) && is_written(topic)

@@ -111,7 +111,8 @@ impl JournalCursor {
             if is_change && self.revocation.must_wait(order) {
                 return Progress { awaits_change: true, ..progress };
             }
-            let in_command = InCommand { event, next: events.peek().copied(), until: excerpt.until() };
+            let in_command =
+                InCommand { event, next: events.peek().copied(), until: excerpt.until() };
             self.deliver(order, in_command, view, write_buffer, &mut progress);
             progress.to = event.position;
             if is_change {

@@ -45,7 +45,10 @@ struct Rules<'a> {
 }
 
 /// A principal follows all its permissions, so a cluster that has only the first scripts allows nothing more.
-pub(super) fn scripts(accounts: &mut [Account], to: &mut Translation) -> anyhow::Result<Vec<String>> {
+pub(super) fn scripts(
+    accounts: &mut [Account],
+    to: &mut Translation,
+) -> anyhow::Result<Vec<String>> {
     assign_at_prefixes(accounts);
     let accounts = &*accounts;
     let mut rules = Rules::default();
