@@ -116,7 +116,7 @@ func (r *registers) recordWrite(topic string, client int, began time.Duration, i
 
 // checkAtLeast verifies that a read which names the index of a write includes that write.
 func checkAtLeast(topic, index string) {
-	a := ask("GET", "topics/"+topic+"?at_least="+index, "")
+	a := ask("GET", "topics/"+topic+"?read=local&at_least="+index, "")
 	if a.status == 404 || a.status == 200 && order(a.header.Get("ETag")) < order(index) {
 		wrong("a read of %s with at_least=%s gave %d with the version %s", topic, index, a.status, a.header.Get("ETag"))
 	}

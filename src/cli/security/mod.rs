@@ -267,7 +267,7 @@ async fn revoke(client: &Client, principal: &str, remove: bool) -> anyhow::Resul
         false => format!("remove tokens of {name}"),
     };
     let filter = format!("$Principal is {name}");
-    // The removal itself ends the sessions that have an MQTT will.
+    // The change itself ends the sessions of the principal, or those of its tokens.
     let before = client.sessions_where(&filter).await.map_or(0, |sessions| sessions.len());
     let changed = client.change_security(&script, ScriptOptions::default()).await;
     // In any case: an authentication handler may know principals that the rules do not.

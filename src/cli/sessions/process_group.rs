@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::process::Child;
 use std::time::Duration;
 
+use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, kill_process, kill_process_group, test_kill_process_group, waitpgid,
 };
@@ -19,6 +20,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct ProcessGroup {
     leader: Pid,
     is_terminated: Cell<bool>,
+}
+
+/// Kills a group when it is dropped, unless the group has been taken out.
+#[derive(Debug)]
+pub(super) struct KilledOnDrop(pub(super) Option<ProcessGroup>);
+
+impl Drop for KilledOnDrop {
+    fn drop(&mut self) {
+        self.0.iter().for_each(ProcessGroup::kill);
+    }
 }
 
 impl ProcessGroup {
@@ -71,6 +82,6 @@ impl ProcessGroup {
     fn is_empty(&self) -> bool {
         // As the first process of a container, this command inherits the orphans.
         while let Ok(Some(_)) = waitpgid(self.leader, WaitOptions::NOHANG) {}
-        test_kill_process_group(self.leader).is_err()
+        test_kill_process_group(self.leader) == Err(Errno::SRCH)
     }
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 
 use super::failure::{Failure, not_registered};
-use super::process_group::ProcessGroup;
+use super::process_group::{KilledOnDrop, ProcessGroup};
 use super::{filter, list, output, runtime};
 use crate::output::Listing;
 use crate::profile::{ProfileArguments, watched};
@@ -304,17 +304,17 @@ async fn execute(
         value => value::to_text(value.value_type(), bytes_of(&value).as_deref()).into_bytes(),
     });
     let input = child.stdin.take();
-    let group = ProcessGroup::of(&child);
+    // After a timeout, others need its place. The terminal's Ctrl-C does not reach a separate group.
+    let mut unfinished = KilledOnDrop(Some(ProcessGroup::of(&child)));
     // A program may print before it has read everything, and need not read at all.
     let writing =
         supervisor.blocking("input", move || input.map(|mut input| input.write_all(&given)));
     let reading = supervisor.blocking("program", move || child.wait_with_output());
     let running = async { tokio::join!(writing, reading) };
     let Ok((_written, output)) = tokio::time::timeout(timeout, running).await else {
-        // Others need its place.
-        group.kill();
         anyhow::bail!("no answer in {} s", timeout.as_secs_f64());
     };
+    unfinished.0.take();
     Ok(output??)
 }
 

@@ -17,7 +17,7 @@ use crate::error::SessionEnded;
 /// [`Event::Current`], and an [`Event::Reset`] comes with the values that replace the discarded state. Commands that
 /// arrive while the session is receiving initial values share a batch. A replay of the past has no initial values.
 ///
-/// Conflation can skip some values of a transaction, so use topics with the property `CONFLATION=off`.
+/// A slow subscriber receives whole transactions too, except on topics with `CONFLATION=always` or `unsubscribe`.
 #[derive(Debug)]
 pub struct Batches {
     events: EventStream,

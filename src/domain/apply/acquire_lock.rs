@@ -72,7 +72,7 @@ impl CommandRules for AcquireLock {
     }
 
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
-        authorize_lock(self.name.as_str(), session.rights)
+        authorize_lock(self.name.as_str(), session.rights, session.safeguards)
     }
 
     fn describe(&self, _: &TopicTree) -> String {

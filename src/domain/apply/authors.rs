@@ -28,7 +28,8 @@ pub(crate) fn follow_authors(
         }
         let [former, present] = [before, now].map(|store| store.common_roles_of(principal));
         // A handler may have let in somebody else of the same name, with other roles.
-        let may_gain = before.principal(principal).is_some()
+        let may_gain = (before.principal(principal).is_some()
+            || before.split_external(principal).is_some())
             && former.iter().all(|role| recorded.contains(role));
         let kept = recorded.iter().filter(|role| present.contains(role) || !former.contains(role));
         let roles: BTreeSet<&String> = kept.chain(present.iter().filter(|_| may_gain)).collect();
@@ -46,7 +47,14 @@ pub(super) fn renew_authors(
     let has_handlers = store.handlers() != [SYSTEM_HANDLER];
     change_roles(security, topics, views, |principal, recorded| {
         if store.principal(principal).is_some() {
-            return store.roles_of(principal);
+            // The author may have been a handler's user or an earlier principal of this name, so it gains nothing.
+            let present = store.roles_of(principal);
+            let present = store.closure(&present);
+            return recorded
+                .iter()
+                .filter(|role| present.contains(role.as_str()))
+                .cloned()
+                .collect();
         }
         let can_log_in = has_handlers
             || principal.is_empty()

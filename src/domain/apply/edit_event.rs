@@ -103,7 +103,8 @@ impl EditEvent {
         // Its host may not have known the event.
         let profile = sessions.get(session).ok_or(Rejection::PermissionDenied)?.profile();
         let rights = &*rights.of(configuration.security(), Identity::of(profile));
-        let editor = Authorizer { rights, principal: author, topics };
+        let editor =
+            Authorizer { rights, principal: author, topics, safeguards: Safeguards::all() };
         editor.edits(path, *original).map_err(|_| Rejection::PermissionDenied)?;
         let appending = Appending {
             author,

@@ -1,5 +1,7 @@
 //! What changes once in the life of a cluster, when it reaches the level of safe defaults.
 
+use std::collections::BTreeSet;
+
 use super::authors::renew_authors;
 use super::credentials::end_all;
 use super::withdraw::{all_concerned, withdraw};
@@ -20,18 +22,14 @@ pub(crate) fn adopt_safe_defaults(
     configuration: &mut Configuration,
     effects: &mut Effects<'_>,
 ) {
-    // Under the default rules, nobody has anything that a safeguard forbids.
-    let has_revisions = configuration.security().version() > 0;
-    if has_revisions {
+    // Under the default rules, nobody has anything that is now forbidden.
+    if configuration.security().version() == 0 {
+        return;
+    }
+    // A change of rights resets the clients that are away, so it is counted only if a template becomes private.
+    if !configuration.security().store().closed_prefixes(&BTreeSet::new()).is_empty() {
         configuration.count_change_of_rights();
         effects.push(Effect::Configuration);
-    }
-    // Safeguards do not concern views, so only templates make it necessary to apply them anew.
-    if configuration.security().store().templates().is_empty() {
-        views.restore_rights(configuration.security());
-    }
-    if !has_revisions {
-        return;
     }
     let is_removed = |session: &&Session| session.properties().contains_key(PRINCIPAL_REMOVED);
     end_all(sessions.iter().filter(is_removed).map(Session::id).collect(), sessions, effects);

@@ -57,6 +57,7 @@ pub(super) fn withdraw(
         return;
     }
     let mut known = KnownRights::default();
+    let safeguards = configuration.security().store().safeguards();
     let mut lost = Vec::new();
     for id in concerned {
         let Some(session) = sessions.get(*id) else { continue };
@@ -69,7 +70,7 @@ pub(super) fn withdraw(
         for name in locks.of_session(*id) {
             let is_held = locks.get(name).is_some_and(|lock| lock.holder.session == *id);
             let is_known = [WRITER, AUTHENTICATOR].iter().any(|kind| name.starts_with(kind));
-            if (is_known || !is_held) && authorize_lock(name, &rights).is_err() {
+            if (is_known || !is_held) && authorize_lock(name, &rights, safeguards).is_err() {
                 lost.push((is_held, Arc::clone(name), *id));
             }
         }

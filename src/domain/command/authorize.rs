@@ -7,7 +7,7 @@ use crate::removal::RemovalPolicy;
 use crate::security::authorizer::{Authorizer, Denied, may_remove};
 use crate::security::disclosure::Asker;
 use crate::security::permission::PathPermission;
-use crate::security::permission::Safeguard;
+use crate::security::permission::{Safeguard, Safeguards};
 use crate::security::rights::Rights;
 use crate::topic::record::Topic;
 use crate::topic::specification::Specification;
@@ -25,12 +25,16 @@ pub fn authorize(
     principal: &str,
     topics: &TopicTree,
 ) -> Result<(), Denied> {
-    let session = Authorizer { rights, principal, topics };
-    command.authorize(&session)?;
+    authorize_as(command, &Authorizer { rights, principal, topics, safeguards: Safeguards::all() })
+}
+
+/// As [`authorize`], with the safeguards of the entry that is applied.
+pub(crate) fn authorize_as(command: &Command, session: &Authorizer<'_>) -> Result<(), Denied> {
+    command.authorize(session)?;
     match command.target() {
-        Target::Path(_, access) => authorize_policy(access.specification(), &session),
+        Target::Path(_, access) => authorize_policy(access.specification(), session),
         Target::Steps(steps) => {
-            steps.iter().try_for_each(|step| authorize_policy(step.specification(), &session))
+            steps.iter().try_for_each(|step| authorize_policy(step.specification(), session))
         }
         Target::Nothing | Target::Id(..) | Target::Selector(_) | Target::Copies(_) => Ok(()),
     }
@@ -41,7 +45,7 @@ fn authorize_policy(
     specification: Option<&Specification>,
     session: &Authorizer<'_>,
 ) -> Result<(), Denied> {
-    let is_guarded = session.rights.safeguards().has(Safeguard::PoliciesNeedPermission);
+    let is_guarded = session.safeguards.has(Safeguard::PoliciesNeedPermission);
     let text = specification.filter(|_| is_guarded).and_then(Specification::removal);
     let policy = text.and_then(|text| RemovalPolicy::parse(text).ok());
     let Some(target) = policy.as_ref().and_then(RemovalPolicy::target) else { return Ok(()) };
@@ -55,9 +59,14 @@ fn authorize_policy(
 /// # Errors
 /// [`Denied`] names the missing permission.
 pub fn authorize_step(step: &Step, asker: Asker<'_>, topics: &TopicTree) -> Result<(), Denied> {
-    let session = Authorizer { rights: asker.rights, principal: asker.principal, topics };
+    let session = Authorizer {
+        rights: asker.rights,
+        principal: asker.principal,
+        topics,
+        safeguards: Safeguards::all(),
+    };
     step.authorize(&session)?;
-    authorize_policy(step.specification(), &session)?;
+    authorize_policy(step.specification(), session)?;
     asker.may_learn_from(step)
 }
 

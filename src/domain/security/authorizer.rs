@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use super::permission::Safeguard;
 use super::permission::{GlobalPermission, PathPermission};
+use super::permission::{Safeguard, Safeguards};
 use super::rights::{Rights, group_of};
 use crate::id::TopicId;
 use crate::selector::{Selector, SelectorKind};
@@ -32,7 +32,7 @@ pub enum Denied {
 ///
 /// # Errors
 /// [`Denied`] names the missing permission.
-pub fn authorize_lock(name: &str, rights: &Rights) -> Result<(), Denied> {
+pub fn authorize_lock(name: &str, rights: &Rights, safeguards: Safeguards) -> Result<(), Denied> {
     if name.starts_with(AUTHENTICATOR) {
         may_globally(rights, GlobalPermission::Authenticate)?;
         return may_globally(rights, GlobalPermission::RegisterHandler);
@@ -40,7 +40,7 @@ pub fn authorize_lock(name: &str, rights: &Rights) -> Result<(), Denied> {
     match name.strip_prefix(WRITER) {
         // It keeps all others from writing there.
         Some(branch) => {
-            if rights.safeguards().has(Safeguard::WriterLocksNeedPermission) {
+            if safeguards.has(Safeguard::WriterLocksNeedPermission) {
                 may(rights, PathPermission::AcquireLock, branch)?;
             }
             may_in_branch(rights, PathPermission::UpdateTopic, branch)
@@ -84,6 +84,7 @@ pub(crate) struct Authorizer<'a> {
     /// Empty is anonymous.
     pub(crate) principal: &'a str,
     pub(crate) topics: &'a TopicTree,
+    pub(crate) safeguards: Safeguards,
 }
 
 impl Authorizer<'_> {

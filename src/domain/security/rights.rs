@@ -46,6 +46,7 @@ struct Shared {
     /// The properties that the templates of any roles name, except those that these roles may assign.
     bound_properties: BTreeSet<String>,
     limits: RoleLimits,
+    /// Only compared: stored logs apply views anew after a script has switched a safeguard.
     safeguards: Safeguards,
 }
 
@@ -78,10 +79,6 @@ impl Rights {
     #[must_use]
     pub fn entitlement(&self, store: &SecurityStore, principal: &str) -> Entitlement {
         Entitlement::of(store, principal, self.shared.global, self.shared.limits)
-    }
-
-    pub(crate) fn safeguards(&self) -> Safeguards {
-        self.shared.safeguards
     }
 
     /// Permissions that do not depend on a path.
@@ -326,7 +323,7 @@ impl SecurityStore {
         let (isolated, reserved) = (self.isolated().clone(), self.reserved().clone());
         let bound_properties = self.bound_properties().map(str::to_owned).collect();
         let mut rights = Shared { isolated, reserved, bound_properties, ..Shared::default() };
-        rights.safeguards = self.safeguards();
+        rights.safeguards = self.enabled_safeguards();
         rights.isolated.extend(self.closed_prefixes(&roles).into_iter().map(str::to_owned));
         for (group, admitted) in self.reserved() {
             if admitted.iter().any(|role| roles.contains(role.as_str())) {

@@ -22,6 +22,8 @@ const links = PAGES.map((name) => h('a', { href: address(name) }, name[0].toUppe
 
 /** The session, which another node continues when the one that serves it ends. @type {Api.Session} */
 let session;
+/** @type {Promise<unknown> | undefined} */
+let loggingOut;
 let urls = ['/'];
 /** @type {Me} */
 let me = {};
@@ -124,6 +126,8 @@ async function open() {
     logIn({ code: UNKNOWN[0] });
     return;
   }
+  // A logout closes the session before its answer has deleted the cookie.
+  await loggingOut?.catch(() => {});
   session = await connect(urls).catch(async (error) => {
     // A cookie that is no longer valid would be audited as a refusal at every visit.
     if (UNKNOWN.includes(error.code)) await fetch('/v1/logout', { method: 'POST' }).catch(() => {});
@@ -194,8 +198,10 @@ function logIn(reason) {
 }
 
 async function logOut() {
-  await fetch('/v1/logout', { method: 'POST' });
-  await session?.close();
+  const ending = session;
+  loggingOut = fetch('/v1/logout', { method: 'POST' });
+  await loggingOut;
+  await ending?.close();
 }
 
 document.body.append(

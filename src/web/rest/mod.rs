@@ -79,8 +79,8 @@ pub(crate) fn routes() -> Router<Arc<WebContext>> {
 
 /// Refuses a write with a key, a delay or a condition that its route would ignore, because the sender relies on it.
 async fn refuse_unused_headers(request: Request, next: Next) -> Result<Response, Problem> {
-    let (method, path) = (request.method(), request.uri().path());
-    let has = |name: &str| !method.is_safe() && request.headers().contains_key(name);
+    let (method, path, headers) = (request.method(), request.uri().path(), request.headers());
+    let has = |name: &str| !method.is_safe() && headers.contains_key(name);
     let is_of_topic = path.starts_with(TOPICS);
     if has(idempotency::KEY) && !is_of_topic && path != "/v1/transactions" {
         let text = "only a transaction or a write to one topic takes the header Idempotency-Key; remove it, or, for \

@@ -176,11 +176,11 @@ class Keys(HttpCase):
             self.assertEqual((answer.status, answer.body.get("code")), (422, 326), request)
         self.assertEqual((self.read("reused").body, self.read("other").status), (1, 404))
 
-    def test_an_anonymous_write_of_a_released_program_may_have_the_header(self) -> None:
+    def test_an_anonymous_write_with_a_key_is_refused(self) -> None:
         self.nodes.apply(
             'set "GUEST" path "guest" permissions [UPDATE_TOPIC MODIFY_TOPIC]\nallow anonymous connections ["GUEST"]'
         )
-        self.assertEqual(self.send("PUT topics/guest", 1, "guest", user="").status, 201)
+        self.assertEqual(self.send("PUT topics/guest", 1, "guest", user="").body.get("code"), 327)
         self.assertEqual(self.send("POST topics/guest", 1, "guest", user="").body.get("code"), 327)
 
     def test_a_key_has_1_to_255_bytes(self) -> None:

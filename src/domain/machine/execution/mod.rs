@@ -9,7 +9,7 @@ use crate::apply::late_wills::superseded_wills;
 use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
 use crate::apply::rise_of_level::adopt_safe_defaults;
 use crate::apply::withdraw::withdraw_wills_of_ended;
-use crate::command::authorize::authorize;
+use crate::command::authorize::authorize_as;
 use crate::command::disclosure::authorize_indirect;
 use crate::command::entry::Proposal;
 use crate::command::{Command, DeriveTopics, RequestKey, Sender, SetWill};
@@ -19,9 +19,9 @@ use crate::id::{Index, SessionId};
 use crate::legacy::keep_former_rights;
 use crate::node::capacity::StateLimit;
 use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::Authorizer;
 use crate::security::disclosure::Asker;
 use crate::security::identity::Identity;
-use crate::security::rights::KnownRights;
 use crate::session::table::admission::{Admission, admit};
 use crate::views::{CatchUp, derive};
 
@@ -93,7 +93,10 @@ impl Machine {
         let session = self.sessions.get(session).ok_or(Rejection::NoSuchSession)?;
         let rights = self.rights.of(self.configuration.security(), Identity::of(session.profile()));
         let principal = session.principal();
-        let permitted = authorize(command, &rights, principal, &self.topics);
+        let (topics, safeguards) =
+            (&self.topics, self.configuration.security().store().safeguards());
+        let permitted =
+            authorize_as(command, &Authorizer { rights: &rights, principal, topics, safeguards });
         let permitted = match self.configuration.rules().disclosure_needs_permission {
             true => permitted.and_then(|()| {
                 authorize_indirect(command, Asker { rights: &rights, principal }, &self.sessions)
@@ -209,8 +212,7 @@ impl Machine {
         if !context.rules.safeguards_always_apply
             && self.configuration.rules().safeguards_always_apply
         {
-            let Self { topics, sessions, views, configuration, rights, .. } = self;
-            *rights = KnownRights::default();
+            let Self { topics, sessions, views, configuration, .. } = self;
             adopt_safe_defaults(topics, sessions, views, configuration, &mut effects);
         }
         if let Ok(outcome) = &decision

@@ -292,6 +292,12 @@ impl SecurityStore {
         &self.reserved
     }
 
+    /// Whether both stores belong to feature levels that read rules in the same way.
+    #[must_use]
+    pub fn is_read_like(&self, other: &Self) -> bool {
+        self.leniency == other.leniency
+    }
+
     /// Both let every role do the same.
     #[must_use]
     pub fn permits_as(&self, other: &Self) -> bool {
@@ -303,7 +309,7 @@ impl SecurityStore {
             && self.authorities.keys().eq(other.authorities.keys())
             && self.isolated == other.isolated
             && self.reserved == other.reserved
-            && self.safeguards() == other.safeguards()
+            && self.safeguards == other.safeguards
     }
 
     /// Sets a password as versions without scripts did, or removes the principal.

@@ -5,7 +5,12 @@ use crate::security::permission::Safeguards;
 use crate::security::script::{Script, Statement};
 
 impl SecurityStore {
-    /// The safeguards that apply to commands.
+    /// The safeguards that scripts have enabled.
+    pub(crate) fn enabled_safeguards(&self) -> Safeguards {
+        self.safeguards
+    }
+
+    /// The safeguards by which the machine applies commands. Hosts check new commands against all of them.
     pub(crate) fn safeguards(&self) -> Safeguards {
         if self.leniency.has_optional_safeguards { self.safeguards } else { Safeguards::all() }
     }

@@ -10,7 +10,7 @@ use crate::security::store::SecurityStore;
 impl SecurityStore {
     /// The prefixes of templates at which only the default path permissions of these roles would decide. The roles are treated
     /// as if these paths were isolated. `roles` includes the roles that they include.
-    pub(in crate::security) fn closed_prefixes(&self, roles: &BTreeSet<&str>) -> BTreeSet<&str> {
+    pub(crate) fn closed_prefixes(&self, roles: &BTreeSet<&str>) -> BTreeSet<&str> {
         let mut globals = roles.iter().filter_map(|role| self.role(role)?.global);
         // An administrator could give itself any permission.
         if self.leniency.has_open_templates

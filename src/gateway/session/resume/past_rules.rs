@@ -37,6 +37,7 @@ impl Change {
         previous: Option<SecurityStore>,
         revision: &Revision,
     ) -> Option<Self> {
+        let previous = previous.filter(|store| store.is_read_like(rules.store()));
         let before = previous.or_else(|| rules.at(revision.version.checked_sub(1)?))?;
         let after = VersionedStore::after(&before, revision)?;
         let changes_permissions = !after.permits_as(&before);

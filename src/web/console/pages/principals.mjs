@@ -40,7 +40,7 @@ export function principalActs(apply, rolesOf) {
       ask(`Password of ${who}`, field('New password', secret), 'Set', () => apply(`set password ${quoted(who)} ${quoted(secret.value)}`));
     }),
     onChosen('Remove …', (who) =>
-      ask(`Remove ${who}`, h('p', 'The principal can no longer log in.'), 'Remove', () => apply(`remove principal ${quoted(who)}`), who), 'danger'),
+      ask(`Remove ${who}`, h('p', 'The principal can no longer log in, and its sessions end.'), 'Remove', () => apply(`remove principal ${quoted(who)}`), who), 'danger'),
     button('Add a principal …', add, problem)), problem);
   return { element, choose: (who) => { name.value = who; } };
 }

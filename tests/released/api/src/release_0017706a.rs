@@ -91,7 +91,7 @@ async fn revocations(client: &Client) -> Result {
     "#;
     let (_, warnings): (u64, Vec<String>) =
         client.change_security_with_warnings(script, ScriptOptions::default()).await?;
-    assert!(!warnings.is_empty(), "the branch of the template is not isolated");
+    assert!(warnings.is_empty(), "the branches of a template are private: {warnings:?}");
 
     for (action, expected) in [
         (RevocationAction::Revoke, Some(false)),

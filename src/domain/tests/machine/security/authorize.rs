@@ -4,6 +4,7 @@ use quorate_domain::command::authorize::{authorize, is_decided};
 use quorate_domain::command::{Command, PutRemote, RemoveRemote, SetWill};
 use quorate_domain::id::TopicId;
 use quorate_domain::security::authorizer::authorize_lock;
+use quorate_domain::security::permission::Safeguards;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::security::script::Script;
 use quorate_domain::security::store::SecurityStore;
@@ -21,7 +22,7 @@ fn what_concerns_a_whole_branch_is_permitted_in_all_of_it() {
     let rules = SecurityStore::defaults().changed(&Script::parse(rules).unwrap(), "").unwrap();
     let rights = rules.rights(&["R".to_owned()]);
     for (branch, expected) in [("a", false), ("a/b", true), ("b", false)] {
-        let writes = authorize_lock(&format!("writer:{branch}"), &rights);
+        let writes = authorize_lock(&format!("writer:{branch}"), &rights, Safeguards::all());
         assert_eq!(writes.is_ok(), expected, "{branch}");
         let mut definition = PutRemote::sample().definition;
         definition.branch = path(branch);
