@@ -16,6 +16,7 @@ use crate::id::SessionId;
 use crate::outcome::Rejection;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::identity::Identity;
+use crate::security::permission::Safeguards;
 use crate::security::rights::KnownRights;
 use crate::session::table::SessionTable;
 use crate::topic::headers::Headers;
