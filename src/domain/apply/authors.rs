@@ -38,7 +38,7 @@ pub(crate) fn follow_authors(
 }
 
 /// Makes up for the changes that earlier feature levels have not passed on.
-pub(super) fn renew_authors(
+pub(crate) fn renew_authors(
     security: &VersionedStore,
     topics: &mut TopicTree,
     views: &mut ViewTable,

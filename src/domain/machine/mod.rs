@@ -7,6 +7,7 @@
 mod budget;
 pub mod cost;
 mod execution;
+pub mod forecast;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;

@@ -205,6 +205,27 @@ pub(super) fn templates_are_private(fixture: &mut Fixture) -> [bool; 4] {
     })
 }
 
+#[test]
+fn the_forecast_names_what_the_rise_takes_away() {
+    let mut fixture = Fixture::of_level(FeatureLevel(8));
+    fixture.run_script(END_USERS);
+    fixture.log_in(ANN, "app:ann", &["USER"]);
+    assert_eq!(fixture.machine.coming_changes(), []);
+    fixture.must(ANN, acquire("writer:a"));
+    fixture.run_script(
+        r##"set "USER" template "users/{$Principal}" permissions [READ_TOPIC]
+        set "USER" template "closed/{$Principal}" permissions [READ_TOPIC]
+        isolate path "closed"
+        isolate path "keys/#""##,
+    );
+    fixture.log_in(super::BOB, "removed", &["TOPIC_CONTROL"]);
+    let specification = "map ?finance// to copy/<path(1)>".to_owned();
+    fixture.must(super::BOB, Command::PutView(PutView { name: "copy".to_owned(), specification }));
+    let subjects: Vec<_> =
+        fixture.machine.coming_changes().into_iter().map(|it| it.subject).collect();
+    assert_eq!(subjects, ["users", "isolate path \"keys/#\"", "copy", "writer:a"]);
+}
+
 /// Restarts the only member of a cluster at the level of another cluster.
 fn rise(cluster: &mut Fixture, other: &Fixture) {
     let feature_level = other.machine.configuration().feature_level();

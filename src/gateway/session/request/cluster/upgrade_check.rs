@@ -1,4 +1,4 @@
-//! Reports whether all members are ready for a higher feature level, while a rollback is still possible.
+//! Reports whether all members are ready for a higher feature level, and what it will change, while a rollback is still possible.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,10 +47,16 @@ pub(in crate::session::request) async fn check(
         let nodes = members::abilities(context, session, patience).await;
         findings.extend(nodes.iter().filter_map(|node| finding_of(node, level)));
     }
+    let is_safe = findings.is_empty();
+    if level > now {
+        findings.extend(context.replication.view().coming_changes().into_iter().map(|it| {
+            json!({ "severity": "warning", "kind": it.kind, "text": it.text, "count": 1, "examples": [it.subject] })
+        }));
+    }
     let report = json!({
         "feature_level": now.0,
         "checked_level": level.0,
-        "safe": findings.is_empty(),
+        "safe": is_safe,
         "findings": findings,
     });
     Ok(Answer::UpgradeCheck { json: Bytes::from(report.to_string()) })
