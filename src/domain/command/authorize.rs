@@ -66,7 +66,7 @@ pub fn authorize_step(step: &Step, asker: Asker<'_>, topics: &TopicTree) -> Resu
         safeguards: Safeguards::all(),
     };
     step.authorize(&session)?;
-    authorize_policy(step.specification(), session)?;
+    authorize_policy(step.specification(), &session)?;
     asker.may_learn_from(step)
 }
 
