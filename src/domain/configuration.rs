@@ -67,7 +67,7 @@ pub struct ClusterIdentity {
 impl Default for Configuration {
     fn default() -> Self {
         let mut security = VersionedStore::default();
-        security.follow_level(Rules::of(FeatureLevel::default()));
+        security.follow_level(Rules::of(FeatureLevel::default()).leniency());
         Self {
             identity: None,
             members: Members::default(),
@@ -307,7 +307,7 @@ impl Configuration {
     /// Sets the level of a restored state or a new cluster.
     pub(crate) fn restore_feature_level(&mut self, level: FeatureLevel) {
         self.feature_level = level;
-        self.security.follow_level(Rules::of(level));
+        self.security.follow_level(Rules::of(level).leniency());
     }
 
     /// Makes hosts and the machine check all permissions again. The rules must have a revision, because snapshots store the
@@ -360,7 +360,7 @@ impl Configuration {
     /// Sets the security store of a restored state.
     pub(crate) fn restore_security(&mut self, security: VersionedStore) {
         self.security = security;
-        self.security.follow_level(Rules::of(self.feature_level));
+        self.security.follow_level(self.rules().leniency());
         self.security_hash = hash_of(&self.security);
     }
 

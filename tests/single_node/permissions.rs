@@ -37,7 +37,7 @@ const OPERATIONS: &[(&str, &str, &str)] = &[
     ("time_series_edits", "", "READ_TOPIC QUERY_OBSOLETE_TIME_SERIES_EVENTS"),
     ("time_series_latest_edits", "", "READ_TOPIC QUERY_OBSOLETE_TIME_SERIES_EVENTS"),
     ("lock", "", "ACQUIRE_LOCK"),
-    ("exclusive_writer", "", "UPDATE_TOPIC"),
+    ("exclusive_writer", "", "ACQUIRE_LOCK UPDATE_TOPIC"),
     ("sessions", "VIEW_SESSION", ""),
     ("session_events", "VIEW_SESSION", ""),
     ("control_sessions", "MODIFY_SESSION", "SELECT_TOPIC"),

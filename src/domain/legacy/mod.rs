@@ -22,6 +22,7 @@ pub(crate) use self::prices::prices_for;
 pub(crate) use self::rights::keep_former_rights;
 pub(crate) use self::shares::fixed_shares;
 use crate::node::feature_level::FeatureLevel;
+use crate::security::store::Leniency;
 use crate::work::Work;
 
 /// Updates with options.
@@ -243,6 +244,14 @@ impl Rules {
             authors_have_present_roles: level >= FeatureLevel::SAFE_DEFAULTS.0,
             every_write_restarts_timer: level >= FeatureLevel::SAFE_DEFAULTS.0,
             templates_are_private: level >= FeatureLevel::SAFE_DEFAULTS.0,
+        }
+    }
+
+    /// The rules that the security store needs to compute rights.
+    pub(crate) fn leniency(&self) -> Leniency {
+        Leniency {
+            has_optional_safeguards: !self.safeguards_always_apply,
+            has_open_templates: !self.templates_are_private,
         }
     }
 

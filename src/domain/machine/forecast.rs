@@ -33,7 +33,7 @@ impl Machine {
     #[must_use]
     pub fn coming_changes(&self) -> Vec<ComingChange> {
         let mut security = self.configuration.security().clone();
-        security.follow_level(Rules::of(FeatureLevel::NEWEST));
+        security.follow_level(Rules::of(FeatureLevel::NEWEST).leniency());
         let store = security.store();
         let change =
             |kind, subject: &str, text| ComingChange { kind, subject: subject.to_owned(), text };

@@ -9,7 +9,6 @@ use super::logins::Logins;
 use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
 use super::store::{ConsoleTokens, Leniency, SecurityStore};
 use crate::id::Index;
-use crate::legacy::Rules;
 use crate::limits;
 
 /// One change.
@@ -104,11 +103,7 @@ impl VersionedStore {
     }
 
     /// Takes the rules of the cluster's feature level.
-    pub(crate) fn follow_level(&mut self, rules: &Rules) {
-        let leniency = Leniency {
-            has_optional_safeguards: !rules.safeguards_always_apply,
-            has_open_templates: !rules.templates_are_private,
-        };
+    pub(crate) fn follow_level(&mut self, leniency: Leniency) {
         for store in [&mut self.store, &mut self.base] {
             if store.leniency != leniency {
                 Arc::make_mut(store).leniency = leniency;

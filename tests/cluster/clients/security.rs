@@ -398,6 +398,9 @@ async fn tokens_open_sessions_on_every_node_until_they_are_revoked() {
         assert!(gateways.client_with(&[node], shown(&token)).await.is_err());
     }
 
+    let other = gateways.client(&["n2"]).await;
+    soon(admin.control_sessions(&[other.session()], &SessionControl::Close)).await.unwrap();
+
     // Who did that is known on every node.
     let witness = gateways.client(&["n3"]).await;
     let wanted =

@@ -101,9 +101,9 @@ pub struct SecurityStore {
 
 /// What an earlier feature level allows. A store outside a cluster allows none of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Leniency {
-    pub(super) has_optional_safeguards: bool,
-    pub(super) has_open_templates: bool,
+pub(crate) struct Leniency {
+    pub(crate) has_optional_safeguards: bool,
+    pub(crate) has_open_templates: bool,
 }
 
 /// What a role may do where no path decides.

@@ -86,6 +86,7 @@ impl World {
         for session in 1..=SESSIONS {
             world.cluster(&Command::OpenSession(OpenSession {
                 reconnect_timeout_ms: 60_000,
+                roles: vec!["TOPIC_CONTROL".to_owned()],
                 ..OpenSession::plain(SessionId(session), NodeId(1), 1)
             }));
             let here = Position::end_of_entry(world.entry);

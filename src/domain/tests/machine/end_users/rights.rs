@@ -9,11 +9,6 @@ use quorate_domain::topic::specification::TopicType;
 use super::{Public, put};
 use crate::machine::fixture::{json, path, set, with};
 
-const WRITERS: &str = r#"
-    set "USER" path "team" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC ACQUIRE_LOCK]
-    set "TOPIC_CONTROL" path "team" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC ACQUIRE_LOCK]
-"#;
-
 fn add(at: &str, key: &str, value: &str) -> Command {
     Command::AddTopic(AddTopic {
         path: path(at),
@@ -68,8 +63,8 @@ fn only_a_subscriber_that_may_read_keeps_a_topic() {
 fn only_an_administrator_passes_a_writer_and_only_a_disconnected_end_user() {
     for command in [put("team/a/b", 1), lock("writer:team")] {
         for role in ["USER", "TOPIC_CONTROL"] {
-            let mut public = Public::new();
-            public.change(WRITERS);
+            // From the next level on, no writer lacks ACQUIRE_LOCK.
+            let mut public = Public::at(FeatureLevel(8));
             let [writer, backend, admin] = [role, "TOPIC_CONTROL", "ADMINISTRATOR"]
                 .map(|role| public.open("app:any", role).unwrap());
             assert!(public.permits(writer, lock("writer:team/a")));

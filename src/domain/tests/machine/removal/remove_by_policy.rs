@@ -89,7 +89,11 @@ fn a_policy_removes_what_its_author_may_remove_by_then() {
         let change = ChangeSecurity { id, expected: version, replaces, script, ..Sample::sample() };
         assert_eq!(fixture.cluster(Command::ChangeSecurity(change)).0, Outcome::Done);
     };
-    change(&mut fixture, 0, "\"mine\" permissions [MODIFY_TOPIC]");
+    change(
+        &mut fixture,
+        0,
+        "\"mine\" permissions [MODIFY_TOPIC]\nset \"R\" default path permissions [MODIFY_TOPIC]",
+    );
     let (eve, roles) = (SessionId(3), vec!["R".to_owned()]);
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(eve) }));
     for (at, target) in [("mine/x", "?.*//"), ("mine/y", "?vault//")] {
@@ -98,7 +102,11 @@ fn a_policy_removes_what_its_author_may_remove_by_then() {
         let (outcome, _) = fixture.send(eve, Command::AddTopic(add));
         assert!(matches!(outcome, Outcome::Topic { created: true, .. }), "{outcome:?}");
     }
-    change(&mut fixture, 1, "\"mine/closed\" permissions []");
+    change(
+        &mut fixture,
+        1,
+        "\"mine/closed\" permissions []\nset \"R\" default path permissions []",
+    );
     close(&mut fixture, eve);
     fixture.machine = Machine::from_records(fixture.machine.to_records()).unwrap();
     assert_eq!(pass(&mut fixture, 1_000), ["mine/a", "mine/y", "mine/x"]);

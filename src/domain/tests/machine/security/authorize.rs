@@ -17,7 +17,7 @@ use crate::machine::sample::Sample as _;
 #[test]
 fn what_concerns_a_whole_branch_is_permitted_in_all_of_it() {
     let rules = "set \"R\" permissions [CONTROL_SERVER]\n\
-        set \"R\" path \"a\" permissions [MODIFY_TOPIC UPDATE_TOPIC]\n\
+        set \"R\" path \"a\" permissions [MODIFY_TOPIC UPDATE_TOPIC ACQUIRE_LOCK]\n\
         set \"R\" path \"a/secret\" permissions []";
     let rules = SecurityStore::defaults().changed(&Script::parse(rules).unwrap(), "").unwrap();
     let rights = rules.rights(&["R".to_owned()]);

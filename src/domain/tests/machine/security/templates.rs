@@ -25,7 +25,7 @@ const RULES: &str = r#"
     trust issuer "corp" url "https://id.example" audience "quorate" roles ["USER"]
     set "USER" template "users/{$Subject}" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC]
     set "USER" template "users/{$Subject}/a" permissions [SELECT_TOPIC READ_TOPIC]
-    set "USER" template "tenants/{Tenant}" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC]
+    set "USER" template "tenants/{Tenant}" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC ACQUIRE_LOCK]
 "#;
 /// The parts of names: whatever has a meaning in a path, a selector, a filter or a template.
 const PARTS: [&str; 16] = [

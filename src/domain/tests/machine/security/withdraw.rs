@@ -21,7 +21,7 @@ fn an_exclusive_writer_gives_way_when_it_may_no_longer_write() {
     let mut fixture = Fixture::new();
     let writes = "set \"client\" permissions [MODIFY_SESSION MODIFY_SECURITY]\n\
         set \"client\" default path permissions [ACQUIRE_LOCK]\n\
-        set \"WRITER\" path \"a\" permissions [UPDATE_TOPIC]";
+        set \"WRITER\" path \"a\" permissions [UPDATE_TOPIC ACQUIRE_LOCK]";
     fixture.cluster(rules(0, writes));
     let roles = |add: bool, session| {
         let role = ["WRITER".to_owned()].into();

@@ -81,7 +81,7 @@ fn change_rules(fixture: &mut Fixture, script: &str) {
 fn permitted() -> Fixture {
     let mut fixture = Fixture::new();
     let script = "set \"client\" permissions [MODIFY_TOPIC_VIEWS CONTROL_SERVER]\n\
-        set \"client\" default path permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]";
+        set \"client\" default path permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC ACQUIRE_LOCK]";
     change_rules(&mut fixture, script);
     fixture
 }
