@@ -66,7 +66,7 @@ storage:
   # Empty: the default class.
   className: ""
 
-# Add `limits.memory`: the state limit follows from it (docs/operate/sizing.md), or else from the memory of the machine.
+# `limits.memory` defaults to `requests.memory`. The state limit follows from it (docs/operate/sizing.md).
 resources:
   requests:
     # Without `limits.cpu`, a node has one worker for each requested core, rounded up.

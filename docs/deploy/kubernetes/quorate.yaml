@@ -188,6 +188,8 @@ spec:
                 command: [/usr/bin/quorate, node, drain, /var/lib/quorate/node, --wait-safe, 120s]
           image: "quorate:0.2.0"
           resources:
+            limits:
+              memory: 1Gi
             requests:
               cpu: 500m
               memory: 1Gi

@@ -141,6 +141,19 @@ def check_workers() -> None:
         assert found == workers, f"{value}: {found} workers"
 
 
+def check_memory_limit() -> None:
+    for value, limits in [
+        ("replicas=3", {"memory": "1Gi"}),
+        ("resources=null", {"memory": "1Gi"}),
+        ("resources.requests.memory=8Gi", {"memory": "8Gi"}),
+        ("resources.limits.memory=2Gi", {"memory": "2Gi"}),
+        ("resources.limits.cpu=8", {"cpu": 8, "memory": "1Gi"}),
+        (r"settings.limits\.memory_bytes=4GiB", None),
+    ]:
+        found = Manifests(render("--set", value)).container["resources"].get("limits")
+        assert found == limits, f"{value}: {found}"
+
+
 def check_reused_values(plain: str) -> None:
     """`helm upgrade --reuse-values` leaves out the values that the installed release did not have."""
     for path in records(Path(__file__).with_name("values"), "*.json"):
@@ -179,6 +192,7 @@ def main(program: Path, scratch: Path) -> None:
     check_webhooks(plain, changed)
     check_service_account(plain, changed)
     check_workers()
+    check_memory_limit()
     check_refusals(plain)
     check_reused_values(plain)
     check_released_values()

@@ -50,8 +50,13 @@ image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.App
 envFrom:
   - secretRef: { name: {{ quote . }} }
 {{- end }}
+{{- $resources := .Values.resources | default dict | deepCopy }}
+{{- /* Without a limit or this setting, a node plans with all the memory of its machine, and is evicted before it refuses writes. */}}
+{{- if not (get (.Values.settings | default dict) "limits.memory_bytes") }}
+{{- $resources = merge $resources (dict "limits" (dict "memory" (($resources.requests).memory | default "1Gi"))) }}
+{{- end }}
 resources:
-  {{- toYaml .Values.resources | nindent 2 }}
+  {{- toYaml $resources | nindent 2 }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
