@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate::client::{
-    Client, Event, EventStream, Position, SessionControl, StartFrom, UpdateOptions, Value,
+    Client, ClientConfig, Event, EventStream, Position, SessionControl, StartFrom, Step,
+    Transaction, UpdateOptions, Value,
 };
 use quorate::clock::Clock;
 use quorate::config::settings::LimitSettings;
@@ -77,6 +78,40 @@ async fn a_session_chooses_its_rate_and_whether_values_may_be_left_out() {
     assert!(took > Duration::from_millis(1_900), "{COUNT} events at 100 a second took {took:?}");
     for values in [some, newest] {
         assert!(values.is_sorted() && values.len() < COUNT as usize, "{values:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn conflation_skips_the_copies_of_updates_but_no_copy_of_a_transaction() {
+    let node = Node::start().await;
+    let writer = node.client().await;
+    for path in ["t/a", "t/b"] {
+        add(&writer, path, &[]).await;
+    }
+    for name in ["one", "two"] {
+        soon(writer.put_view(name, &format!("map ?t// to copy/{name}/<path(1)>"))).await.unwrap();
+    }
+    for number in 1..=2 {
+        let steps = ["t/a", "t/b"].map(|path| Step::set(path, Value::Int64(number)));
+        soon(writer.transact(&Transaction::from_iter(steps))).await.unwrap();
+    }
+    for number in 3..=5 {
+        soon(writer.set("t/a", Value::Int64(number))).await.unwrap();
+    }
+    soon(writer.set("t/b", Value::Int64(6))).await.unwrap();
+    // A replay with this setting is conflated from its start, as if the session were slow.
+    let conflating = |mut config: ClientConfig| {
+        config.properties.insert(CONFLATION.to_owned(), "always".to_owned());
+        config.from(StartFrom { lineage: None, position: Position::START })
+    };
+    for (selector, expected) in [
+        ("?copy/one//", &[1, 1, 2, 2, 5, 6][..]),
+        ("#>t/a////>copy/two/b", &[1, 1, 2, 2, 5, 6]),
+        ("?copy//", &[1, 1, 1, 1, 2, 2, 2, 2, 5, 5, 6]),
+    ] {
+        let reader = node.client_with(conflating).await;
+        let mut events = soon(reader.subscribe(selector)).await.unwrap();
+        assert_eq!(values(&mut events, 6).await, expected, "{selector}");
     }
 }
 

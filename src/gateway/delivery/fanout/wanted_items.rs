@@ -7,6 +7,7 @@ use crate::delivery::fanout::matching::GroupId;
 use crate::delivery::fanout::wake_queue::LARGE_ABOVE;
 use crate::delivery::fanout::{Changes, Fanout};
 use crate::delivery::item::notified_listeners;
+use crate::delivery::journal_cursor::conflation::is_stored;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::specification::Conflation;
@@ -107,10 +108,8 @@ impl Fanout {
         if !groups.iter().any(|group| self.has_members(*group)) {
             return;
         }
-        // A transient value takes the place of no other.
-        let is_kept = matches!(event.effect, Effect::Value { transient: false, .. });
-        let replaceable =
-            (is_kept && topic.specification.conflation() == Conflation::Always).then_some(topic.id);
+        let is_always = topic.specification.conflation() == Conflation::Always;
+        let replaceable = (is_always && is_stored(&event.effect)).then_some(topic.id);
         let members = groups.iter().filter_map(|group| self.groups.get(group)).map(Vec::len);
         let is_large = self.live() > LARGE_ABOVE && members.sum::<usize>() > LARGE_ABOVE;
         let shared = items.len();

@@ -3,11 +3,12 @@
 use super::UNSUBSCRIBED_TOPICS_MAX;
 use crate::delivery::fanout::session_queue::ReadOrder;
 use quorate_domain::effect::{Effect, Event};
-use quorate_domain::id::Position;
+use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
 use quorate_domain::session::delivery_settings::SessionConflation;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::specification::Conflation;
+use quorate_replication::log_state::Block;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Conflated {
@@ -18,41 +19,45 @@ pub(super) enum Conflated {
     Unsubscribed,
 }
 
-/// An event, and what its reader knows of the rest of its command.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct InCommand<'a> {
-    pub(super) event: &'a Event,
-    /// The next event that the session wants, if it has been read.
-    pub(super) next: Option<&'a Event>,
-    /// All wanted events up to here have been read.
-    pub(super) until: Position,
+/// Whether the effect is a value that its topic keeps. No other value can be replaced by a newer one.
+pub(crate) fn is_stored(effect: &Effect) -> bool {
+    matches!(effect, Effect::Value { topic, transient: false, .. } if !topic.specification.dont_retain_value())
 }
 
-impl InCommand<'_> {
-    /// Whether the event may be one of several that a transaction has written. Events do not say which kind of command has made
-    /// them, but a plain update writes only in its first event, and views add theirs afterwards.
-    fn may_be_of_transaction(self, topic: &TopicInfo, view: &Machine) -> bool {
-        let Position { index, ordinal } = self.event.position;
-        let is_written = |topic: &TopicInfo| view.topics().is_written(topic);
-        let is_followed = || match self.next {
-            Some(next) => {
-                next.position.index == index && next.effect.topic().is_some_and(is_written)
+/// Whether a command may have written several topics, as a transaction does. The copies that views make in that command
+/// then belong together too. A block from another member can lack the beginning or the end of a command.
+fn may_be_transaction(command: Index, block: &Block, view: &Machine) -> bool {
+    let start = block.events.partition_point(|event| event.position.index < command);
+    let mut first = None;
+    for (ordinal, event) in (0..).zip(block.events.iter().skip(start)) {
+        if event.position.ordinal != ordinal {
+            return true;
+        }
+        if let Some(topic) = event.effect.topic() {
+            if view.topics().is_written(topic) {
+                if *first.get_or_insert(topic.id) != topic.id {
+                    return true;
+                }
+            } else if matches!(event.effect, Effect::Value { .. }) {
+                // Views publish after all writes.
+                return false;
             }
-            None => self.until.index <= index,
-        };
-        (ordinal > 0 || !self.event.last && is_followed()) && is_written(topic)
+        }
+        if event.last {
+            return false;
+        }
     }
+    true
 }
 
 /// Decides on the value of an event. `unsubscribed` counts the topics that the session has lost during this read.
 pub(super) fn conflate(
     order: &ReadOrder,
-    in_command: InCommand<'_>,
+    (event, block): (&Event, &Block),
     topic: &TopicInfo,
     view: &Machine,
     unsubscribed: usize,
 ) -> Conflated {
-    let event = in_command.event;
     let is_slow = event.position > order.conflate_after;
     let may_skip = match order.conflation {
         SessionConflation::ByTopic => is_slow,
@@ -70,11 +75,10 @@ pub(super) fn conflate(
             Conflated::Unsubscribed
         }
         Conflation::Unsubscribe | Conflation::Conflate | Conflation::Always => {
-            let is_stored = matches!(event.effect, Effect::Value { transient: false, .. })
-                && !topic.specification.dont_retain_value();
-            let is_replaced = is_stored
-                && view.topic(topic.id).is_some_and(|now| now.version() > event.position.index)
-                && !in_command.may_be_of_transaction(topic, view);
+            let index = event.position.index;
+            let is_replaced = is_stored(&event.effect)
+                && view.topic(topic.id).is_some_and(|now| now.version() > index)
+                && !may_be_transaction(index, block, view);
             if is_replaced { Conflated::Skipped } else { Conflated::Sent }
         }
     }

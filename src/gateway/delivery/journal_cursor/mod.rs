@@ -1,7 +1,7 @@
 //! Turns the events that the journal has selected for a session that catches up into items, without values that a newer one
 //! follows where the topic's conflation policy allows that.
 
-mod conflation;
+pub(crate) mod conflation;
 pub(crate) mod filter;
 pub(crate) mod interest_at;
 pub mod past_edits;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
 use crate::delivery::item::{Item, notified_listeners};
-use crate::delivery::journal_cursor::conflation::{Conflated, InCommand, conflate};
+use crate::delivery::journal_cursor::conflation::{Conflated, conflate};
 use crate::delivery::journal_cursor::past_edits::PastEdits;
 use crate::delivery::journal_cursor::revocation::Revocation;
 use crate::delivery::journal_cursor::vanished::{Channel, Vanished};
@@ -26,7 +26,7 @@ use quorate_domain::id::{Index, Position, TopicId};
 use quorate_domain::machine::Machine;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_protocol::delivery::UnsubscribeReason;
-use quorate_replication::log_state::Excerpt;
+use quorate_replication::log_state::{Block, Excerpt};
 
 /// Topics of which a replay remembers that it has announced them.
 const ANNOUNCED_TOPICS_MAX: usize = 65_536;
@@ -102,8 +102,8 @@ impl JournalCursor {
         if let Some(vanished) = &mut self.vanished {
             vanished.begin_read(order.after);
         }
-        let mut events = excerpt.events().peekable();
-        while let Some(event) = events.next_if(|event| event.position <= order.until) {
+        let events = excerpt.events_in_blocks();
+        for (event, block) in events.take_while(|(event, _)| event.position <= order.until) {
             if write_buffer.is_full() {
                 return progress;
             }
@@ -111,9 +111,7 @@ impl JournalCursor {
             if is_change && self.revocation.must_wait(order) {
                 return Progress { awaits_change: true, ..progress };
             }
-            let in_command =
-                InCommand { event, next: events.peek().copied(), until: excerpt.until() };
-            self.deliver(order, in_command, view, write_buffer, &mut progress);
+            self.deliver(order, (event, block), view, write_buffer, &mut progress);
             progress.to = event.position;
             if is_change {
                 // A replay, and a client with unfinished changes, already have an interest that is newer than the event.
@@ -129,12 +127,11 @@ impl JournalCursor {
     fn deliver(
         &mut self,
         order: &ReadOrder,
-        in_command: InCommand<'_>,
+        (event, block): (&Event, &Block),
         view: &Machine,
         write_buffer: &mut WriteBuffer,
         progress: &mut Progress,
     ) {
-        let event = in_command.event;
         let Some(topic) = event.effect.topic() else { return };
         if let (Some(vanished), Effect::TopicRemoved(_)) = (&mut self.vanished, &event.effect) {
             if vanished.remove(topic, Channel::Listeners, event.position) {
@@ -183,7 +180,7 @@ impl JournalCursor {
             if topic.specification.is_tidy() && order.later.as_ref().is_some_and(leaves) {
                 return;
             }
-            match conflate(order, in_command, topic, view, progress.unsubscribed.len()) {
+            match conflate(order, (event, block), topic, view, progress.unsubscribed.len()) {
                 Conflated::Sent => {}
                 Conflated::Skipped => {
                     progress.skipped += 1;

@@ -47,7 +47,14 @@ impl Excerpt {
 
     /// The selected events.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
-        self.events.iter().filter_map(|(block, number)| block.events.get(*number))
+        self.events_in_blocks().map(|(event, _)| event)
+    }
+
+    /// The selected events, each with the block that also has the other events of its command.
+    pub fn events_in_blocks(&self) -> impl Iterator<Item = (&Event, &Block)> {
+        self.events
+            .iter()
+            .filter_map(|(block, number)| Some((block.events.get(*number)?, &**block)))
     }
 
     /// The position up to which the excerpt has every wanted event.
