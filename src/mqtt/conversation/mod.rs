@@ -332,9 +332,11 @@ impl Conversation {
     ) -> Result<(), Exit> {
         let of_addition = self.refusal.take();
         let refusal = result.err().map(|refusal| of_addition.unwrap_or(refusal));
-        // An acknowledgement would lose a job that the queue accepts later.
+        // Only a denial is hidden. After any other refusal, such as a full cluster, the sender must keep its message.
         let may_hide = self.format.hides_refusals
-            && refusal.as_ref().is_none_or(|it| it.code != ErrorCode::QueueFull);
+            && refusal
+                .as_ref()
+                .is_some_and(|it| reasons::of_publish(it.code) == Reason::NOT_AUTHORIZED);
         let refusal = refusal.map(|refusal| {
             self.incoming.report_message(&refusal.text);
             self.format.explain(refusal, reasons::of_publish)

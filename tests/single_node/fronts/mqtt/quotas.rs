@@ -1,7 +1,9 @@
 //! The quotas of branches, over MQTT and on the other fronts.
 
 use quorate::client::{Client, ErrorCode, ScriptOptions, Target, Value};
+use quorate::config::settings::MqttSettings;
 use quorate::domain::topic::specification::TopicType;
+use quorate::gateway::GatewayLimits;
 
 use super::device::{Device, FIVE, THREE, serve_mqtt};
 use crate::fronts::web_rest::Web;
@@ -40,6 +42,22 @@ async fn a_device_cannot_enlarge_a_full_branch() {
     let mut three = Device::connect(address, THREE).await;
     three.send(&three.message(3, 1, "d/a/3", &[], "on")).await;
     assert_eq!(three.next().await, None);
+}
+
+#[tokio::test]
+async fn only_a_denied_message_is_acknowledged_when_refusals_are_hidden() {
+    let mqtt = MqttSettings { hide_refusals: true, ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    let rule = "limit each branch below \"d\" to 1 topics";
+    soon(admin.change_security(rule, ScriptOptions::default())).await.unwrap();
+    soon(admin.add_topic("d/a/1", TopicType::Int64)).await.unwrap();
+    let puback = Some((0x40, vec![0, 1]));
+    for (name, answer) in [("$denied", puback), ("d/a/1", None), ("d/a/2", None)] {
+        let mut three = Device::connect(address, THREE).await;
+        three.send(&three.message(3, 1, name, &[], "on")).await;
+        assert_eq!(three.next().await, answer, "{name}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
