@@ -93,7 +93,7 @@ fn collector(asked: &Put) -> anyhow::Result<MetricCollector> {
     let Put { sessions, topics, by, max_groups, export, drop_empty, .. } = asked;
     let counted = match (sessions, topics) {
         (_, Some(selector)) => {
-            crate::topics::wildcards::hint(selector);
+            crate::topics::wildcards::check(selector)?;
             let by = match by.as_slice() {
                 [] => TopicGrouping::All,
                 [grouping] => grouping_of(grouping).ok_or_else(|| unknown(grouping))?,

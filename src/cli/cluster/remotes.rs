@@ -73,7 +73,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     runtime::block_on(profile.in_session(async |client| match command {
         Subcommands::Put(put) => {
             let Put { name, address, select, branch, principal, credentials } = put;
-            crate::topics::wildcards::hint(&select);
+            crate::topics::wildcards::check(&select)?;
             let remote = RemoteServer {
                 addresses: address,
                 selector: select,

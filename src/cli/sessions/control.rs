@@ -81,7 +81,7 @@ pub(super) async fn select(
     select: bool,
 ) -> anyhow::Result<ExitCode> {
     let SelectArguments { selector, wanted, scope } = arguments;
-    crate::topics::wildcards::hint(&selector);
+    crate::topics::wildcards::check(&selector)?;
     let selector = Selector::parse(&selector).map_err(|error| Failure::usage(error.to_string()))?;
     let selector = selector.to_string();
     let scope = scope.or_else(|| select.then(String::new));

@@ -60,7 +60,7 @@ pub(super) struct Watch {
 }
 
 pub(super) async fn run(profile: &ProfileArguments, watch: Watch) -> anyhow::Result<ExitCode> {
-    super::wildcards::hint(&watch.selector);
+    super::wildcards::check(&watch.selector)?;
     let mut config = profile.configuration()?;
     if let Some(from) = watch.from {
         config = config.from(from);

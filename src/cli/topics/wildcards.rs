@@ -1,6 +1,23 @@
-//! The hint for a selector that is written with the wildcards of MQTT or of a shell. It is a legal path, so nothing refuses it.
+//! Refuses a selector that is written with the wildcards of MQTT or of a shell. It is a legal path, so the cluster would
+//! accept it, and select nothing.
 
+use crate::failure::Failure;
 use crate::output;
+
+/// Refuses a selector that probably means other topics than it selects, and names both readings.
+pub(crate) fn check(selector: &str) -> anyhow::Result<()> {
+    if let Some(meant) = meant_by(selector) {
+        return Err(Failure::usage(format!(
+            "selectors do not have the wildcards of {selector}; write '{meant}', or '>{selector}' for the topic with this path"
+        )));
+    }
+    if let Some(meant) = with_literal_plus(selector) {
+        return Err(Failure::usage(format!(
+            "in {selector}, + would repeat the previous character; write '{meant}' for a plus sign, or {{1,}} for a repetition"
+        )));
+    }
+    Ok(())
+}
 
 /// Names the selector that was probably meant, on standard error.
 pub(crate) fn hint(selector: &str) {

@@ -42,6 +42,23 @@ fn set_adds_a_topic_with_its_properties() {
 }
 
 #[test]
+fn a_selector_with_foreign_wildcards_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    for command in [
+        "topics watch",
+        "queues put billing --select",
+        "sessions select --filter all",
+        "collectors put orders --topics",
+        "remotes put paris --address 127.0.0.1:1 --select",
+    ] {
+        let (_, error) = run(&cluster, &format!("{command} orders/#"), 2);
+        assert!(error.contains("write '?orders//', or '>orders/#'"), "{error}");
+    }
+    run(&cluster, "collectors put orders --topics >orders/#", 0);
+}
+
+#[test]
 fn a_watch_reports_skipped_values_on_standard_error() {
     const COUNT: usize = 200;
     let dir = tempfile::tempdir().unwrap();

@@ -54,7 +54,7 @@ pub(super) struct Put {
 
 impl Put {
     pub(super) async fn run(&self, client: &Client) -> anyhow::Result<ExitCode> {
-        crate::topics::wildcards::hint(&self.select);
+        crate::topics::wildcards::check(&self.select)?;
         let mut options = QueueOptions::new(&self.select);
         options.workers = self.workers.iter().map(|role| role.trim().to_owned()).collect();
         options.lease_ms = milliseconds(self.lease);
