@@ -158,6 +158,10 @@ pub struct Rules {
     pub every_write_restarts_timer: bool,
     /// Default path permissions stop at the prefix of a template, except for administrators. Earlier they reach its branches.
     pub templates_are_private: bool,
+    /// Removing or revoking a stored principal refuses its earlier certificates and tickets. Earlier they log in again.
+    pub certificates_end_with_principal: bool,
+    /// A new lineage raises the sequences of locks beyond those of any lost entry. Earlier they can repeat.
+    pub new_lineage_raises_fencing_tokens: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -244,6 +248,8 @@ impl Rules {
             authors_have_present_roles: level >= FeatureLevel::SAFE_DEFAULTS.0,
             every_write_restarts_timer: level >= FeatureLevel::SAFE_DEFAULTS.0,
             templates_are_private: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            certificates_end_with_principal: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            new_lineage_raises_fencing_tokens: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 
