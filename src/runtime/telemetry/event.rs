@@ -486,6 +486,9 @@ events! {
     #[remedy = "Correct the passwords of the clients at the address in the field `remote`. A password of at least 64 \
         bytes is never refused in this way. See [Password guesses](docs/secure/threat-model.md#password-guesses)."]
     GUESSES_LIMITED = "Q-503";
+    /// A stored rule or branch mapping would disclose topics, so it denies access instead.
+    #[remedy = "The field `text` names it, and says how to restore the intended access."]
+    RULE_FAILS_CLOSED = "Q-504";
     /// The renewed certificate and CAs were loaded and are used for new connections.
     #[remedy = "Nothing."]
     CERTIFICATE_RENEWED = "Q-510";
