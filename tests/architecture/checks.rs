@@ -273,8 +273,7 @@ fn words_of(line: &str) -> Vec<String> {
     words
 }
 
-/// What a page names in the source must exist: files and folders in all pages, tests and constants in
-/// `internals/limits.md`.
+/// What a page names in the source must exist: files and folders in all pages, and tests in `internals/testing.md`.
 pub(crate) fn check_pages(files: &BTreeMap<String, String>) -> Vec<(String, usize, String)> {
     let sources: Vec<&String> =
         files.iter().filter(|(path, _)| path.ends_with(".rs")).map(|(_, text)| text).collect();
@@ -286,20 +285,11 @@ pub(crate) fn check_pages(files: &BTreeMap<String, String>) -> Vec<(String, usiz
             return name.contains(['*', ' ']) || files.keys().any(|file| file.starts_with(path));
         }
         let last = name.rsplit("::").next().unwrap_or(name);
-        let consists_of = |is_letter: fn(&char) -> bool| {
-            last.contains('_') && last.chars().all(|letter| letter == '_' || is_letter(&letter))
-        };
         // A long name on this page is that of a test.
-        if page == "docs/internals/testing.md" && last.matches('_').count() > 2 {
-            let is_name = |letter: &char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
-            return !consists_of(is_name) || is_defined(format!("fn {last}("));
-        }
-        match page == "docs/internals/limits.md" {
-            true if consists_of(char::is_ascii_uppercase) => is_defined(format!("const {last}: ")),
-            true if name.contains("::tests::") => is_defined(format!("fn {last}(")),
-            true if name.contains(": ") && name.contains("::") => is_defined(format!("fn {last}(")),
-            _ => true,
-        }
+        let is_test = page == "docs/internals/testing.md"
+            && last.matches('_').count() > 2
+            && last.chars().all(|letter| matches!(letter, 'a'..='z' | '0'..='9' | '_'));
+        !is_test || is_defined(format!("fn {last}("))
     };
     let pages = files.iter().filter(|(path, _)| path.ends_with(".md"));
     let lines = pages.flat_map(|(page, text)| text.lines().zip(1..).map(move |line| (page, line)));

@@ -147,7 +147,7 @@ fn planted_offences_are_found() {
         ("src/node/lib.rs", "// The node goes\n// on.", "\"goes on\": say it"),
         ("src/node/lib.rs", "fn f(was_told: bool) {}", "\"told\": say it"),
         ("storage/src/lib.rs", "struct OldWound;", "\"wound\": say it"),
-        ("docs/internals/limits.md", "Where it stands.", "\"stands\": say it"),
+        ("docs/internals/costs.md", "Where it stands.", "\"stands\": say it"),
         ("README.md", "Rough weather.", "\"weather\": say it"),
         // What pages name.
         (
@@ -155,12 +155,6 @@ fn planted_offences_are_found() {
             "| a | `src/elsewhere.rs` |",
             "there is no src/elsewhere.rs",
         ),
-        (
-            "docs/internals/limits.md",
-            "| a | `node::tests::it_is_bounded` |",
-            "there is no node::tests::it",
-        ),
-        ("docs/internals/limits.md", "| a | `ANYTHING_MAX` |", "there is no ANYTHING_MAX"),
         ("docs/internals/testing.md", "| a | `point_7_is_kept` |", "there is no point_7_is_kept"),
     ] {
         let found = planted(path, text);

@@ -13,7 +13,7 @@ from crowds.nodes import MIB, AppCluster, Checks
 from testkit import mqtt_packets as p
 
 ROOT = Path(__file__).resolve().parents[3]
-TABLE = ROOT / "docs/reference/named-limits.md"
+TABLE = ROOT / "docs/reference/limits.md"
 # Each user may always have one connection, so the reserve of a much lower limit cannot serve a hundred users.
 CONNECTIONS = 2000
 FILES = 3000
@@ -25,7 +25,7 @@ WIDE_TOPICS, WIDE_GROWTH_MIB_MAX = 1000, 50
 
 def assert_table_is_covered() -> None:
     rows = [line.split("|") for line in TABLE.read_text().splitlines() if "| node, shared |" in line]
-    names = {row[1].strip(" `") for row in rows}
+    names = {row[-2].strip(" `") for row in rows}
     # A unit test fills the pools that a node empties faster than these clients can fill them.
     for source in (ROOT / "src").rglob("*.rs"):
         names -= set(re.findall(r"fn (\w+)_are_shared\(", source.read_text()))
