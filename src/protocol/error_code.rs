@@ -117,7 +117,7 @@ error_codes! {
         `TooManyRequests` (106), `Undecodable` (110) or `FeatureLevel` (514)."]
     RefusedByHost = 207, "the node refused the command";
     /// A limit on the number of items is reached, such as a session's selections, locks or handlers.
-    #[remedy = "The message names the [limit](docs/reference/named-limits.md) and the remedy."]
+    #[remedy = "The message names the [limit](docs/reference/limits.md) and the remedy."]
     TooMany = 208, "a limit on subscribed selectors, locks, members or other items has been reached";
     /// The host has restarted since it sent the command.
     #[remedy = "Reconnect, and resume the same session."]
@@ -251,7 +251,7 @@ error_codes! {
         need. A revocation is needed until the revoked credentials have expired."]
     TooManyRevocations = 323, "the cluster has reached its limit of revocations";
     /// The command would enlarge a branch beyond its quota.
-    #[remedy = "Remove topics in the branch, or raise its [quota](docs/secure/quotas.md)."]
+    #[remedy = "Remove topics in the branch, or raise its [quota](docs/secure/limit-users.md#quotas)."]
     QuotaExceeded = 324, "the branch has reached its quota of topics or bytes; remove topics or shorten values";
     /// A transaction has no steps, or names a path twice.
     #[remedy = "Give the [transaction](docs/guides/transactions.md) at least one step, and name each path only once."]
@@ -321,7 +321,7 @@ error_codes! {
     #[remedy = "Retry on another node. This node has stopped serving clients because its data cannot be trusted."]
     Quarantined = 507, "the node is quarantined";
     /// The principal, the node or the cluster has reached a limit of sessions.
-    #[remedy = "Retry on another node if the [limit](docs/reference/named-limits.md) in the message is per node."]
+    #[remedy = "Retry on another node if the [limit](docs/reference/limits.md) in the message is per node."]
     TooManySessions = 508, "there are too many sessions";
     /// The node's disk is full: it answers reads, and accepts commands when there is space again.
     #[remedy = "Retry after freeing disk space."]

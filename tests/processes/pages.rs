@@ -299,7 +299,6 @@ fn the_examples_of_locks_print_what_the_page_shows() {
 fn the_examples_of_security_print_what_the_page_shows() {
     let pages = pages(&[
         "docs/secure/permissions.md",
-        "docs/secure/rule-history.md",
         "docs/secure/credentials.md",
         "docs/secure/revoke.md",
         "docs/secure/audit.md",
@@ -403,7 +402,7 @@ fn the_examples_of_mqtt_print_what_the_page_shows() {
         .arg("--help")
         .output()
         .expect("this test needs mosquitto-clients");
-    let pages = pages(&["docs/mqtt/connect.md", "docs/mqtt/tls.md", "docs/mqtt/sessions.md"]);
+    let pages = pages(&["docs/mqtt/connect.md", "docs/mqtt/sessions.md"]);
     assert!(follow_over_http(&pages) >= 5);
 }
 
@@ -437,11 +436,11 @@ fn the_examples_of_remote_servers_print_what_the_page_shows() {
 }
 
 #[test]
-fn what_is_replicated_changes_as_the_page_shows() {
+fn what_is_replicated_changes_by_the_commands_that_the_node_prints() {
     let _turn = super::harness::take_turn();
-    // The base port ends with a zero, as on the page.
+    // The base port ends with a zero, as in the examples.
     let ports = format!("127.0.0.1:{}", free_base_port() / 10);
-    let page = page("docs/operate/change-replication.md").replace("127.0.0.1:760", &ports);
+    let page = page("tests/fixtures/replication_change.txt").replace("127.0.0.1:760", &ports);
     assert!(Reader::new().follow(&page) >= 15);
 }
 

@@ -8,7 +8,7 @@ use super::{check, markdown, table};
 const ERRORS: &str = "# Error codes
 
 The client libraries, the `quorate` command and the HTTP API all report errors with the codes on this page. The Rust and
-JavaScript clients also provide the name of each error. See also the [exit codes](exit-codes.md), and the
+JavaScript clients also provide the name of each error. See also the [exit codes](#exit-codes), and the
 [log messages](messages.md) for codes such as Q-305.
 
 **Error codes are not HTTP status codes.** For example, `AnonymousRefused` (403) comes with HTTP status 401.
@@ -17,6 +17,36 @@ If the advice for an error starts with *Retry*, the error is transient. The clie
 HTTP, the `Retry-After` header says when to retry.
 
 Most errors of the [protocol](protocol.md) concern only authors of client libraries.";
+
+const EXIT_CODES: &str = "## Exit codes
+
+In this table, *client commands* are the `quorate` commands that connect to a cluster.
+
+| exit code | command | meaning |
+|---|---|---|
+| 0 | any | The command succeeded, or stopped cleanly. |
+| 0 | `run` | The node was removed from the cluster. |
+| 1 | any | The command failed. The error message gives the reason. |
+| 1 | `cluster status` | The cluster has no quorum. |
+| 2 | any | The command line, configuration or profile is invalid, or refers to a wrong file or address. |
+| 3 | client commands | The credentials or certificates were refused, or the session ended. |
+| 4 | client commands | No node was reachable, or none answered before the timeout (`--reconnect-timeout`). |
+| 70 | `run` | A flush to disk failed, or a part of the node panicked. |
+| 73 | `run`, `log` | The storage is corrupted, or the data directory was deleted while the node was running. |
+| 75 | `run` | The quorum was lost for 2 s, and `cluster.on_quorum_loss` is `shutdown`. |
+| 78 | `run` | The node cannot be a member of this cluster, for one of the reasons below. |
+| 78 | commands that read a data directory or a backup | The data comes from a newer release. |
+| 130 | client commands | The command was interrupted with Ctrl-C before it finished. |
+
+Commands that are meant to run until you press Ctrl-C exit with code 0.
+
+A node exits with code 78 for these reasons:
+
+- Its name is already in use.
+- Its data directory belongs to another cluster.
+- Its data directory is a copy, or is outdated.
+- The cluster requires a newer version of Quorate.
+- Its `[replication]` settings differ from the cluster's.";
 
 const ERROR_AREAS: &[(char, &str)] = &[
     ('1', "Protocol"),
@@ -75,7 +105,9 @@ fn the_page_of_errors_is_up_to_date() {
     };
     let errors = ErrorCode::ALL.iter().filter(|code| **code != ErrorCode::None);
     let rows: Vec<String> = errors.map(row).collect();
-    let blocks = by_area(ERRORS, ERROR_AREAS, &["code", "name", "meaning", "what to do"], &rows);
+    let mut blocks =
+        by_area(ERRORS, ERROR_AREAS, &["code", "name", "meaning", "what to do"], &rows);
+    blocks.push(EXIT_CODES.to_owned());
     check("errors.md", "src/protocol/error_code.rs", &blocks);
 }
 
