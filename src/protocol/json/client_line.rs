@@ -120,6 +120,7 @@ impl std::error::Error for JsonError {}
 /// The fields that a line may have. Commands and reads are parsed separately, so that their errors can
 /// be answered under their numbers.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Fields<'a> {
     hello: Option<HelloFields>,
     n: Option<u64>,
@@ -135,7 +136,8 @@ struct Fields<'a> {
     answer: Option<CallAnswer>,
 }
 
-/// A [`Hello`] as it is written: only the version is required.
+/// A [`Hello`] as it is written: only the version is required. Unknown fields are skipped, because the client does not know
+/// the version of the node yet.
 #[derive(Deserialize)]
 struct HelloFields {
     version: u16,
@@ -194,16 +196,32 @@ pub fn decode(line: &[u8]) -> Result<ClientLine, JsonError> {
     })
 }
 
-/// Reads a part of `line` by itself: the body of a message of this kind.
+/// Reads a part of `line` by itself: the body of a message of this kind. An unknown field is an error, because it may be a
+/// misspelt key, delay or condition.
 fn part<'a, T>(line: &str, part: &'a RawValue, kind: u8) -> Result<T, JsonError>
 where
     T: Deserialize<'a> + Encode<()> + for<'b> Decode<'b, ()>,
 {
     let offset = part.get().as_ptr().addr().saturating_sub(line.as_ptr().addr());
+    let mut unknown = None;
+    let note = |field: serde_ignored::Path<'_>| {
+        unknown.get_or_insert_with(|| last_name(&field));
+    };
     let value: T =
-        serde_json::from_str(part.get()).map_err(|error| JsonError::within_part(&error, offset))?;
+        serde_ignored::deserialize(&mut serde_json::Deserializer::from_str(part.get()), note)
+            .map_err(|error| JsonError::within_part(&error, offset))?;
+    if let Some(name) = unknown {
+        return Err(JsonError::new(format!("unknown field `{name}`"), 0));
+    }
     check_limits(&value, kind, offset + 1)?;
     Ok(value)
+}
+
+fn last_name(field: &serde_ignored::Path<'_>) -> String {
+    match field {
+        serde_ignored::Path::Map { key, .. } => key.chars().take(ERROR_TEXT_MAX).collect(),
+        _ => String::new(),
+    }
 }
 
 /// Applies the limits of the native message of this kind, whose fields declare the longest list and map
@@ -303,6 +321,30 @@ mod tests {
             assert!(!found.contains("hush"), "{found}");
         }
         assert_eq!(decode(b"{\xff").unwrap_err().to_string(), "the line is not UTF-8 at column 2");
+    }
+
+    #[test]
+    fn an_unknown_field_is_refused_wherever_it_is() {
+        let set = r#""path":"a","value":{"json":{"free":1}}"#;
+        let command = |text: String| format!(r#"{{"n":1,"command":{text}}}"#);
+        let step =
+            format!(r#"{{"path":"a","action":{{"set":{{{}}}}}}}"#, r#""value":{"json":1},"odd":1"#);
+        for line in [
+            format!(r#"{{"n":1,"odd":"key","command":{{"set_topic":{{{set}}}}}}}"#),
+            command(format!(r#"{{"set_topic":{{{set},"odd":["no_topic"]}}}}"#)),
+            command(format!(
+                r#"{{"once":{{"key":"k","command":{{"publish":{{{set},"odd":5}}}}}}}}"#
+            )),
+            command(format!(
+                r#"{{"set_topic":{{{set},"specification":{{"type":"json","odd":1}}}}}}"#
+            )),
+            command(format!(r#"{{"transact":{{"steps":[{step}]}}}}"#)),
+            r#"{"r":1,"read":{"odd":"linearizable","query":"ping"}}"#.to_owned(),
+            r#"{"r":1,"read":{"query":{"fetch":{"selector":">a","odd":1}}}}"#.to_owned(),
+        ] {
+            assert!(error(&line).starts_with("unknown field `odd`"), "{line}: {}", error(&line));
+        }
+        assert!(decode(br#"{"hello":{"version":1,"odd":1}}"#).is_ok());
     }
 
     #[test]
