@@ -18,7 +18,10 @@ const UNITS_MS: [(&str, u64); 5] =
 const TIME_MS_MIN: u64 = 100_000_000_000;
 
 /// The wall time at which a job with these headers is due.
-pub(crate) fn due_ms(headers: &Headers, now_ms: u64) -> Result<u64, Rejection> {
+///
+/// # Errors
+/// [`Rejection::InvalidDelay`].
+pub fn due_ms(headers: &Headers, now_ms: u64) -> Result<u64, Rejection> {
     let header =
         |name| headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.trim());
     let due = match (header(DELAY_HEADER), header(AT_HEADER)) {

@@ -21,8 +21,7 @@ mod queue;
 mod table;
 
 pub use self::definition::Definition;
-pub(crate) use self::delay::due_ms;
-pub use self::delay::{AT_HEADER, DELAY_HEADER};
+pub use self::delay::{AT_HEADER, DELAY_HEADER, due_ms};
 pub(crate) use self::intake::Publisher;
 pub(crate) use self::job::JOB_BYTES;
 pub use self::job::{Job, JobContent, JobState};

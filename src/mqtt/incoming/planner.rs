@@ -22,6 +22,7 @@ use quorate_domain::topic::record::Topic;
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_domain::topic::value::TypedValue;
+use quorate_domain::work_queue::due_ms;
 use quorate_gateway::context::GatewayContext;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::config::settings::MissingTopic;
@@ -94,6 +95,10 @@ impl Planner<'_> {
             // The handshake has accepted the properties without a sender.
             let options = options_of(will, &value, topic, None, sender)
                 .or_else(|_| options_of(will, &value, topic, None, None))?;
+            if self.view.queues().selecting(&path).next().is_some() {
+                due_ms(&options.headers, self.context.clock.wall_ms())
+                    .map_err(|_| Refusal::new(ErrorCode::InvalidDelay, ErrorCode::InvalidDelay))?;
+            }
             let removes_topic = topic == TopicAction::Remove;
             let will = Will { path, value, delay_ms, options, removes_topic };
             Ok(Command::SetWill(SetWill { will: Some(will) }))

@@ -226,3 +226,16 @@ async fn http_shows_binary_values_as_text_on_request() {
         assert_eq!(list.matches(r#""value":"b24=","text":"on""#).count(), texts, "{list}");
     }
 }
+
+#[tokio::test]
+async fn a_will_whose_job_has_an_invalid_delay_is_refused() {
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    soon(admin.put_queue("jobs", quorate::client::QueueOptions::new("?jobs//"))).await.unwrap();
+    for (name, delay, code) in [("jobs/a", "soon", 0x83), ("jobs/a", "5s", 0), ("other", "soon", 0)]
+    {
+        let property = [&[0x26][..], &text("quorate-delay"), &text(delay)].concat();
+        let login = Login { will: Some((name, false)), will_properties: &property, ..FIVE };
+        assert_eq!(Device::try_connect(address, login).await.1, code, "{name} {delay}");
+    }
+}
