@@ -58,11 +58,12 @@ impl Step {
         Self::new(path.to_string(), WireAction::Check)
     }
 
-    /// Sets a topic's value. The topic must exist, unless you call [`or_add`](Self::or_add) or
-    /// [`if_missing`](Self::if_missing).
+    /// Sets a topic's value. A missing topic is added with the type of the value, unless you call
+    /// [`without_adding`](Self::without_adding).
     pub fn set<'a>(path: impl ToString, value: impl Into<Value<'a>>) -> Self {
         let value = value.into().to_wire();
-        Self::new(path.to_string(), WireAction::Set { specification: None, value })
+        let plain = WireSpecification { topic_type: value.value_type, properties: [].into() };
+        Self::new(path.to_string(), WireAction::Set { specification: Some(plain), value })
     }
 
     /// Removes one topic, but not the topics below it. It is not an error if the topic does not exist.
@@ -90,11 +91,20 @@ impl Step {
         Self(WireStep { path, constraint: Vec::new(), action })
     }
 
-    /// Makes a [`set`](Self::set) step add its topic if the topic is missing. If the specification has properties, an
-    /// existing topic must have the same properties. Other steps never add a topic.
-    pub fn or_add(mut self, specification: impl Into<Specification>) -> Self {
-        if let WireAction::Set { specification: added, .. } = &mut self.0.action {
-            *added = Some(wire(&specification.into()));
+    /// Sets the specification with which a [`set`](Self::set) step adds a missing topic. If the specification has
+    /// properties, an existing topic must have the same properties. Other steps never add a topic.
+    pub fn or_add(self, specification: impl Into<Specification>) -> Self {
+        self.adding(Some(wire(&specification.into())))
+    }
+
+    /// Makes a [`set`](Self::set) step fail with `NoSuchTopic` (301) if its topic is missing.
+    pub fn without_adding(self) -> Self {
+        self.adding(None)
+    }
+
+    fn adding(mut self, added: Option<WireSpecification>) -> Self {
+        if let WireAction::Set { specification, .. } = &mut self.0.action {
+            *specification = added;
         }
         self
     }
@@ -105,13 +115,8 @@ impl Step {
         self.when(&[ConstraintNode::Version { version }])
     }
 
-    /// Requires that the topic does not exist. A [`set`](Self::set) step then adds it with the type of its value.
-    pub fn if_missing(mut self) -> Self {
-        if let WireAction::Set { specification, value } = &mut self.0.action {
-            let topic_type = value.value_type;
-            let plain = || WireSpecification { topic_type, properties: [].into() };
-            specification.get_or_insert_with(plain);
-        }
+    /// Requires that the topic does not exist.
+    pub fn if_missing(self) -> Self {
         self.when(&[ConstraintNode::NoTopic])
     }
 

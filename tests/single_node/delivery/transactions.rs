@@ -181,7 +181,7 @@ async fn a_refusal_names_its_step_and_discloses_no_value() {
         (put("blind/new", "2"), "blind/new", denied, "MODIFY_TOPIC"),
         (Step::remove("blind/a"), "blind/a", denied, "MODIFY_TOPIC"),
         (put("own/a/b", "2"), "own/a/b", ErrorCode::QuotaExceeded, "own/a is limited"),
-        (Step::set("own/b", 2), "own/b", ErrorCode::NoSuchTopic, "step 2 (own/b)"),
+        (Step::set("own/b", 2).without_adding(), "own/b", ErrorCode::NoSuchTopic, "step 2 (own/b)"),
         (Step::remove("own/a"), "own/a", ErrorCode::InvalidTransaction, "step 1"),
     ] {
         let refused = send(&ann, [put("own/a", "2"), failing]).await.unwrap_err();
@@ -193,6 +193,7 @@ async fn a_refusal_names_its_step_and_discloses_no_value() {
     }
     let steps = [put("own/a", "2").if_missing(), put("blind/a", "2").if_version(version)];
     send(&ann, steps).await.unwrap();
+    send(&ann, [Step::set("blind/a", "3")]).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

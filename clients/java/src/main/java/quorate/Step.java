@@ -10,12 +10,19 @@ public final class Step {
         encoded = Json.object("path", path, "constraint", options.constraint(), "action", action);
     }
 
-    /** Sets a topic. The options are conditions and {@code add}. */
+    /** Sets a topic, which is added if it is missing. It takes conditions, and {@code add} or {@code withoutAdding}. */
     public static Step set(String path, Object value, WriteOption... options) {
-        var given = new Options(options, "condition", "add");
+        var given = new Options(options, "condition", "add", "withoutAdding");
         Value typed = Value.of(value);
-        return new Step(
-                path, given, Json.variant("set", "specification", given.specification(typed), "value", typed.typed()));
+        Object specification = given.specification(typed);
+        if (given.get("withoutAdding") != null) {
+            if (specification != null) {
+                throw new IllegalArgumentException("the options add and withoutAdding contradict each other");
+            }
+        } else if (specification == null) {
+            specification = Json.object("type", typed.type().wire());
+        }
+        return new Step(path, given, Json.variant("set", "specification", specification, "value", typed.typed()));
     }
 
     /** Sends a message. The options are conditions and {@code headers}. */

@@ -16,6 +16,11 @@ public sealed interface WriteOption permits Condition, Options.Named {
         return new Options.Named("add", Map.copyOf(properties));
     }
 
+    /** Makes {@link Step#set} fail with the code 301 if its topic is missing. */
+    static WriteOption withoutAdding() {
+        return new Options.Named("withoutAdding", true);
+    }
+
     /** Makes a repeat of the change, even from another session, return the first answer without a second effect. */
     static WriteOption idempotencyKey(String key) {
         return new Options.Named("idempotencyKey", key);

@@ -92,6 +92,16 @@ class ValuesTest extends ClusterCase {
     }
 
     @Test
+    void aStepAddsItsTopicUnlessItMustNot() {
+        Client client = open(admin());
+        var onlyExisting = List.of(Step.set("steps/new", 1, WriteOption.withoutAdding()));
+        var refused = failure(QuorateException.class, client.transact(onlyExisting));
+        assertEquals(301, refused.code());
+        client.transact(List.of(Step.set("steps/new", 2))).join();
+        client.transact(onlyExisting).join();
+    }
+
+    @Test
     void aTransactionIsOneBatch() throws Exception {
         Client client = open(admin());
         var batches = new LinkedBlockingQueue<List<Event>>();
