@@ -229,7 +229,10 @@ async fn serve(client: &Client, arguments: Serve) -> anyhow::Result<ExitCode> {
     let running = Arc::new(Semaphore::new(PROGRAMS_MAX as usize));
     let mut stop = std::pin::pin!(runtime::stop_signal());
     for _ in 0..count.unwrap_or(u64::MAX) {
-        let permit = Arc::clone(&running).acquire_owned().await?;
+        let permit = tokio::select! {
+            permit = Arc::clone(&running).acquire_owned() => permit?,
+            () = &mut stop => return Ok(ExitCode::DONE),
+        };
         let request = tokio::select! {
             request = requests.next() => request,
             request = own_requests.next() => request,
@@ -246,8 +249,10 @@ async fn serve(client: &Client, arguments: Serve) -> anyhow::Result<ExitCode> {
             drop(permit);
         });
     }
-    // All have been answered.
-    let _all = running.acquire_many(PROGRAMS_MAX).await?;
+    tokio::select! {
+        all_answered = running.acquire_many(PROGRAMS_MAX) => drop(all_answered?),
+        () = &mut stop => {}
+    }
     Ok(ExitCode::DONE)
 }
 

@@ -163,6 +163,58 @@ fn the_children_of_a_program_end_with_its_lock() {
 }
 
 #[test]
+fn the_children_of_a_handler_end_after_its_timeout_and_with_the_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path());
+    for (name, flag, signal) in [
+        ("slow", "--timeout=3", None),
+        ("interrupted", "--timeout=300", Some(Signal::INT)),
+        ("last", "--count=1", Some(Signal::INT)),
+    ] {
+        let file = dir.path().join(name);
+        let script = format!("sleep 100 & echo $! > '{}'; wait", file.display());
+        let mut command =
+            cluster.start_command(&["request", "serve", name, flag, "--", "sh", "-c", &script]);
+        cluster.until(&["request", "handlers"], name, 1);
+        let _sender = cluster.start_command(&["request", "send", name, "hello", "--timeout=60"]);
+        let line =
+            wait(PATIENCE, || fs::read_to_string(&file).ok().filter(|it| it.ends_with('\n')));
+        let child = Path::new("/proc").join(line.unwrap().trim());
+        if let Some(signal) = signal {
+            assert!(is_running(&child), "{name}");
+            kill_process(Pid::from_child(&command.0), signal).unwrap();
+            assert_eq!(code(&mut command.0), Some(0), "{name}");
+        }
+        assert!(wait(PATIENCE, || (!is_running(&child)).then_some(())).is_some(), "{name}");
+    }
+}
+
+#[test]
+fn a_command_that_revokes_its_own_token_closes_the_other_sessions_of_its_principal() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path());
+    fs::write(dir.path().join("token"), cluster.answer(&["security", "add-token", "admin"]))
+        .unwrap();
+    let (profile, text) =
+        (dir.path().join("token.toml"), fs::read_to_string(&cluster.profile).unwrap());
+    let text = text.split("principal").next().unwrap().to_owned() + "token_file = \"token\"\n";
+    fs::write(&profile, text).unwrap();
+    let _other = cluster.start_command(&["request", "serve", "up", "--", "cat"]);
+    cluster.until(&["request", "handlers"], "requests", 1);
+    let revoke = || {
+        cluster
+            .command(&["security", "revoke", "admin"])
+            .env("QUORATE_PROFILE", &profile)
+            .output()
+            .unwrap()
+    };
+    let revoked = revoke();
+    assert!(revoked.status.success(), "{revoked:?}");
+    assert!(!cluster.answer(&["request", "handlers"]).contains("requests"));
+    assert_eq!(revoke().status.code(), Some(3));
+}
+
+#[test]
 fn the_program_of_a_suspended_command_has_ended_before_another_one_begins() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path());
