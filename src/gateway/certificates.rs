@@ -3,7 +3,7 @@
 use crate::context::GatewayContext;
 use quorate_transport::{DeviceRules, check_device_authority};
 
-pub(crate) use quorate_transport::{ClientCertificate, DeviceRefusal};
+pub(crate) use quorate_transport::{ClientCertificate, Device, DeviceRefusal};
 
 impl DeviceRules for GatewayContext {
     fn trusts_devices(&self) -> bool {

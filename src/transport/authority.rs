@@ -34,7 +34,7 @@ impl Authority {
         Self::new(parse_certificates(pem.as_bytes(), Path::new("authority"))?)
     }
 
-    fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
+    pub(super) fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates {
             roots.add(certificate).map_err(|source| TlsError::Authority { source })?;

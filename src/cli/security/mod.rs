@@ -20,8 +20,8 @@ use super::failure::Failure;
 use super::profile::ProfileArguments;
 use super::sessions::control::property;
 use super::{output, runtime};
-use quorate_client::{Client, PermissionQuestion, RequestError, ScriptOptions, SessionControl};
-use quorate_domain::security::script::{Script, Statement, quoted, with_line_feeds};
+use quorate_client::{Client, PermissionQuestion, RequestError, ScriptOptions};
+use quorate_domain::security::script::{quoted, with_line_feeds};
 use quorate_runtime::config::text_file;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -95,7 +95,7 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// Close a principal's sessions on every node, and revoke its tokens.
+    /// Close a principal's sessions on every node, and revoke its tokens, client certificates and tickets.
     ///
     /// Unless the principal is also removed, it can still log in with its password.
     ///
@@ -124,7 +124,7 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// List the external users, such as corp:ann, whose credentials have been revoked.
+    /// List the principals and external users whose credentials have been revoked.
     Revocations {
         /// Print one JSON object for each identity.
         #[arg(long)]
@@ -169,7 +169,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             }
             Subcommands::Revoke { principal, remove, json } => {
                 let ended = profile
-                    .in_session(async |client| revoke(client, &principal, remove).await)
+                    .in_session(async |client| revocation::revoke(client, &principal, remove).await)
                     .await?;
                 let text = format!("sessions ended: {ended}");
                 output::json_or_line(json, &json!({ "sessions": ended }), text);
@@ -254,42 +254,6 @@ fn warn(warnings: Vec<String>) {
     for warning in warnings {
         output::note(format!("warning: {warning}"));
     }
-}
-
-/// Revokes a principal's tokens, or removes it, and ends its sessions; gives how many there were.
-async fn revoke(client: &Client, principal: &str, remove: bool) -> anyhow::Result<u64> {
-    if let Some(ended) = revocation::revoke(client, principal, remove).await? {
-        return Ok(ended);
-    }
-    let name = quoted(principal);
-    let script = match remove {
-        true => format!("remove principal {name}"),
-        false => format!("remove tokens of {name}"),
-    };
-    let filter = format!("$Principal is {name}");
-    // The change itself ends the sessions of the principal, or those of its tokens.
-    let before = client.sessions_where(&filter).await.map_or(0, |sessions| sessions.len());
-    let changed = client.change_security(&script, ScriptOptions::default()).await;
-    // In any case: an authentication handler may know principals that the rules do not.
-    let sessions = client.sessions_where(&filter).await?;
-    let closed = client.control_sessions(&sessions, &SessionControl::Close).await?;
-    let ended = closed + before.saturating_sub(sessions.len()) as u64;
-    if changed.is_err() && ended > 0 && is_absent(client, principal).await {
-        return Ok(ended);
-    }
-    let context = || format!("{ended} sessions of {name} ended, and the rules are unchanged");
-    changed.with_context(context)?;
-    Ok(ended)
-}
-
-/// Whether the rules certainly lack a principal, so that they hold nothing to revoke.
-async fn is_absent(client: &Client, principal: &str) -> bool {
-    let rules = client.security_rules(None).await.ok();
-    rules.and_then(|rules| Script::parse(&rules.script).ok()).is_some_and(|rules| {
-        !rules.statements.iter().any(
-            |line| matches!(&line.statement, Statement::AddPrincipal { name, .. } if name == principal),
-        )
-    })
 }
 
 /// The text of a file; `-` is standard input.

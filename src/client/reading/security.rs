@@ -133,12 +133,12 @@ impl Client {
         self.ask(page, Level::Local, pick!(Answer::Audit { events } => events)).await
     }
 
-    /// Revokes the tokens or certificates of an identity such as `corp:ann` and closes its sessions, or undoes a
-    /// revocation. `docs/secure/revoke.md` describes the actions.
+    /// Revokes the tokens, certificates and tickets of a principal such as `ann` or `corp:ann` and closes its sessions, or
+    /// undoes a revocation. `docs/secure/revoke.md` describes the actions.
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails. The code is `NoSuchIssuer` (322) if the name does not belong to a
-    /// trusted issuer or authority, or to a backend with ticket roles.
+    /// trusted issuer or authority, or to a backend with ticket roles. A stored principal can be revoked, but not blocked.
     pub async fn revoke_logins(
         &self,
         principal: &str,
@@ -148,7 +148,7 @@ impl Client {
         self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
     }
 
-    /// Returns the revoked identities of trusted issuers and authorities, ordered by principal.
+    /// Returns the stored revocations, ordered by principal.
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails.

@@ -1,4 +1,4 @@
-//! Revoke the tokens or certificates of a principal that an issuer or authority vouches for.
+//! Revoke the tokens or certificates of an external user, or the certificates and tickets of a stored principal.
 
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
@@ -17,13 +17,15 @@ use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::logins::Revocation;
 use crate::security::permission::GlobalPermission;
+use crate::security::script::{Script, Statement};
+use crate::security::store::SecurityStore;
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 
 /// Change which credentials of a principal are refused. This makes no version of the rules, and closes no session.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RevokeLogins {
-    /// With the prefix of its issuer or authority.
+    /// An external user has the prefix of its issuer, authority or backend.
     pub principal: String,
     pub change: RevocationChange,
     /// Who has asked for it.
@@ -133,6 +135,13 @@ impl RevokeLogins {
         format!("{verb} {:?}", self.principal)
     }
 
+    /// A lock protects the certificates of a stored principal as it protects its tokens.
+    fn check_lock(&self, store: &SecurityStore) -> Result<(), Rejection> {
+        let script = Script::parse(&Statement::RemoveTokensOf(self.principal.clone()).to_string());
+        let changed = script.and_then(|script| store.changed(&script, &self.by));
+        changed.map(drop).map_err(|_| Rejection::PermissionDenied)
+    }
+
     pub(crate) fn apply(&self, configuration: &mut Configuration, context: &Context) -> Decision {
         if self.principal.len() > PRINCIPAL_BYTES_MAX || self.by.len() > PRINCIPAL_BYTES_MAX {
             return Err(Rejection::TooMany);
@@ -146,7 +155,13 @@ impl RevokeLogins {
             }
             RevocationChange::Revoke | RevocationChange::Block => {
                 let store = configuration.security().store();
-                if store.split_external(&self.principal).is_none()
+                // A stored principal is removed instead of being blocked.
+                if self.change == RevocationChange::Revoke
+                    && context.rules.certificates_end_with_principal
+                    && store.principal(&self.principal).is_some()
+                {
+                    self.check_lock(store)?;
+                } else if store.split_external(&self.principal).is_none()
                     && !store.is_ticket_user(&self.principal)
                 {
                     return Err(Rejection::NoSuchIssuer);

@@ -115,7 +115,7 @@ impl SetConsoleToken {
             if context.rules.withdrawals_end_sessions
                 && let Some(token) = security.store().token(&hash)
             {
-                end_sessions_of(token, sessions, effects);
+                end_sessions_of(security.store(), &[(hash.as_str(), token)], sessions, effects);
             }
             configuration.console_tokens_mut().remove(&hash);
             configuration.logins_mut().set_last_logout(context.index.entry());

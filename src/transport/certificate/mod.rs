@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber, date_time_ymd,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -25,6 +25,7 @@ use self::ca_key::CaKey;
 use super::error::TlsError;
 use super::tls::{ANY_NODE, node_server_name};
 use quorate_model::node::name::NodeName;
+use quorate_runtime::clock::Clock;
 use quorate_runtime::config::new_files::{self, Unwritten};
 use quorate_runtime::config::settings::TlsFiles;
 
@@ -46,6 +47,9 @@ pub const WEB_DAYS_MAX: u64 = 825;
 /// Certificates for browsers begin earlier than now, since clocks differ, and end a day before the limit.
 const WEB_DAYS: (u64, u64) = (1, WEB_DAYS_MAX - 2);
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
+/// The start of the serial number of a client's certificate. The time of issue in milliseconds and 64 random bits follow.
+/// `notBefore` is unsuitable for that time: it has whole seconds, and a node with a slower clock would refuse the certificate.
+const DATED_SERIAL: &[u8] = b"QRT1";
 
 /// A new certificate authority of this name, valid for signing only. A part of its key's hash is
 /// appended to the name, so that certificates of another authority of the same name fail as "unknown
@@ -112,12 +116,17 @@ pub fn make_web(ca: &Pem, hosts: &[String], now_ms: u64) -> Result<Pem, TlsError
     signed(ca, params, vec![ExtendedKeyUsagePurpose::ServerAuth])
 }
 
-/// A client's certificate for this principal.
+/// A client's certificate for this principal. It records the present time, for the comparison with revocations.
 ///
 /// # Errors
 /// [`TlsError::Make`] if the authority is not usable.
 pub fn make_client(ca: &Pem, principal: &str) -> Result<Pem, TlsError> {
-    signed(ca, parameters(principal, Vec::new())?, vec![ExtendedKeyUsagePurpose::ClientAuth])
+    let random = quorate_runtime::entropy::number()
+        .map_err(|error| TlsError::Make { reason: error.to_string() })?;
+    let [time, random] = [Clock::system().wall_ms(), random].map(u64::to_be_bytes);
+    let mut params = parameters(principal, Vec::new())?;
+    params.serial_number = Some(SerialNumber::from([DATED_SERIAL, &time, &random].concat()));
+    signed(ca, params, vec![ExtendedKeyUsagePurpose::ClientAuth])
 }
 
 impl Pem {
@@ -311,6 +320,15 @@ pub(super) fn client_subject(certificate: &CertificateDer<'_>) -> Option<String>
     let mut names = parsed.subject().iter_common_name();
     let subject = names.next()?.as_str().ok()?;
     (!is_node && names.next().is_none() && !subject.is_empty()).then(|| subject.to_owned())
+}
+
+/// When a certificate was issued, in milliseconds since 1970: the time that [`make_client`] has recorded, or else `notBefore`.
+pub(super) fn issued_at_ms(certificate: &CertificateDer<'_>) -> Option<u64> {
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+    let recorded =
+        certificate.raw_serial().strip_prefix(DATED_SERIAL).and_then(<[u8]>::first_chunk);
+    let seconds = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0);
+    Some(recorded.map_or(seconds.saturating_mul(1_000), |time| u64::from_be_bytes(*time)))
 }
 
 /// When a certificate expires; `None` if it cannot be parsed.

@@ -18,7 +18,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::device_certificate::DeviceChain;
 use crate::authority::Verifier;
-use crate::certificate::client_subject;
+use crate::certificate::{client_subject, issued_at_ms};
 use crate::profile::EndpointRole;
 use crate::tls::{Authority, provider};
 
@@ -36,8 +36,13 @@ pub trait DeviceRules: Debug + Send + Sync {
 /// The certificate of a client that has proved that it has the key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ClientCertificate {
-    /// The cluster's CA has signed it for this principal.
-    Principal(String),
+    /// The cluster's CA has signed it for a principal.
+    Principal {
+        /// The principal.
+        name: String,
+        /// When it was issued, in milliseconds since 1970.
+        issued_ms: u64,
+    },
     /// Any other. Its chain has not been verified.
     Device(DeviceChain),
 }
@@ -47,7 +52,7 @@ impl ClientCertificate {
     #[must_use]
     pub fn into_device(self) -> Option<DeviceChain> {
         match self {
-            Self::Principal(_) => None,
+            Self::Principal { .. } => None,
             Self::Device(chain) => Some(chain),
         }
     }
@@ -94,7 +99,10 @@ impl ClientVerifier {
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
         let signed = |cluster: &Verifier| cluster.verify_client_cert(leaf, intermediates, now);
         match self.cluster.as_ref().is_some_and(|cluster| signed(cluster).is_ok()) {
-            true => client_subject(leaf).map(ClientCertificate::Principal),
+            true => Some(ClientCertificate::Principal {
+                name: client_subject(leaf)?,
+                issued_ms: issued_at_ms(leaf)?,
+            }),
             false => DeviceChain::new(chain).map(ClientCertificate::Device),
         }
     }

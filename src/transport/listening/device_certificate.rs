@@ -8,8 +8,9 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, Error};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::certificate::ends_at_ms;
+use crate::certificate::{ends_at_ms, issued_at_ms};
 use crate::tls::{Authority, parse_certificates, provider};
 
 /// The longest common name of a device.
@@ -26,10 +27,12 @@ pub struct DeviceChain(Arc<Vec<CertificateDer<'static>>>);
 pub struct Device {
     /// The name in its certificate.
     pub name: String,
-    /// When the certificate became valid, in milliseconds since 1970.
+    /// When the certificate was issued, in milliseconds since 1970.
     pub issued_ms: u64,
     /// When it expires, or an intermediate certificate before it.
     pub until_ms: u64,
+    /// The fingerprint of the key of the CA that vouches for it.
+    pub signing_key: String,
 }
 
 /// Why a certificate is no credential. A name in it has been verified, so it may be logged.
@@ -93,16 +96,30 @@ impl DeviceChain {
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|_| DeviceRefusal::Unreadable)?;
         let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
         let validity = parsed.validity();
-        let issued_ms = ms(validity.not_before.timestamp());
+        let from_ms = ms(validity.not_before.timestamp());
         let until_ms = ms(validity.not_after.timestamp());
         // At a time when the leaf was valid, so that the refusal of an expired one can name its device.
-        let at = Duration::from_millis(now_ms.max(issued_ms).min(until_ms));
-        let roots = Authority::from_pem(authority).map_err(|_| DeviceRefusal::UnknownAuthority)?;
-        WebPkiClientVerifier::builder_with_provider(roots.roots(), provider())
-            .build()
-            .map_err(|_| DeviceRefusal::UnknownAuthority)?
-            .verify_client_cert(leaf, intermediates, UnixTime::since_unix_epoch(at))
-            .map_err(refusal_of)?;
+        let at = Duration::from_millis(now_ms.max(from_ms).min(until_ms));
+        let verify = |root: CertificateDer<'static>| {
+            let roots = Authority::new(vec![root]).map_err(|_| DeviceRefusal::UnknownAuthority)?;
+            WebPkiClientVerifier::builder_with_provider(roots.roots(), provider())
+                .build()
+                .map_err(|_| DeviceRefusal::UnknownAuthority)?
+                .verify_client_cert(leaf, intermediates, UnixTime::since_unix_epoch(at))
+                .map_err(refusal_of)
+        };
+        let mut signer = Err(DeviceRefusal::UnknownAuthority);
+        for (root, key) in roots_in(authority) {
+            match verify(root) {
+                Ok(_) => {
+                    signer = Ok(key);
+                    break;
+                }
+                Err(DeviceRefusal::UnknownAuthority) => {}
+                Err(refusal) => signer = Err(refusal),
+            }
+        }
+        let signing_key = signer?;
         // The verifier ignores this extension.
         let usage = parsed.key_usage().map_err(|_| DeviceRefusal::Unreadable)?;
         if usage.is_some_and(|usage| usage.critical && !usage.value.digital_signature()) {
@@ -114,7 +131,7 @@ impl DeviceChain {
                 alternative_name_in(&parsed, kind).ok_or(DeviceRefusal::AlternativeName)?
             }
         };
-        if now_ms < issued_ms {
+        if now_ms < from_ms {
             return Err(DeviceRefusal::NotYetValid(name));
         }
         if now_ms >= until_ms {
@@ -122,8 +139,26 @@ impl DeviceChain {
         }
         // Those that have expired were not needed.
         let ends = intermediates.iter().filter_map(ends_at_ms).filter(|end| *end > now_ms);
-        Ok(Device { name, issued_ms, until_ms: ends.fold(until_ms, u64::min) })
+        let issued_ms = issued_at_ms(leaf).ok_or(DeviceRefusal::Unreadable)?;
+        Ok(Device { name, issued_ms, until_ms: ends.fold(until_ms, u64::min), signing_key })
     }
+}
+
+impl Device {
+    /// The values of [`signing_key`](Self::signing_key) for the certificates in the PEM text of an authority.
+    #[must_use]
+    pub fn signing_keys(authority: &str) -> Vec<String> {
+        roots_in(authority).map(|(_, key)| key).collect()
+    }
+}
+
+/// The certificates in PEM text, with the fingerprints of their keys. A renewed certificate keeps its fingerprint.
+fn roots_in(authority: &str) -> impl Iterator<Item = (CertificateDer<'static>, String)> {
+    let roots = parse_certificates(authority.as_bytes(), Path::new("authority"));
+    roots.unwrap_or_default().into_iter().filter_map(|root| {
+        let key = xxh3_64(X509Certificate::from_der(&root).ok()?.1.public_key().raw);
+        Some((root, format!("{key:016x}")))
+    })
 }
 
 fn name_in(certificate: &X509Certificate<'_>) -> Option<String> {
@@ -188,6 +223,7 @@ pub fn check_device_authority(pem: &str) -> Result<(), &'static str> {
 mod tests {
     use super::*;
     use crate::certificate::{Pem, make_ca, make_client, make_web};
+    use quorate_runtime::clock::Clock;
 
     /// In 2027.
     const NOW_MS: u64 = 1_800_000_000_000;
@@ -201,19 +237,17 @@ mod tests {
 
     #[test]
     fn a_certificate_names_its_device_while_it_is_valid() {
+        let began_ms = Clock::system().wall_ms();
         let (ca, other) = (make_ca("fleet").unwrap(), make_ca("fleet").unwrap());
         let (shown, name) = (chain(&make_client(&ca, "pump-7").unwrap()), || "pump-7".to_owned());
-        let (issued_ms, until_ms) = VALID_MS;
+        let (from_ms, until_ms) = VALID_MS;
         let both = [other.certificate.as_str(), ca.certificate.as_str()].concat();
-        assert_eq!(
-            shown.verify(&both, None, NOW_MS),
-            Ok(Device { name: name(), issued_ms, until_ms })
-        );
+        let device = shown.verify(&both, None, NOW_MS).unwrap();
+        assert_eq!((device.name, device.until_ms), (name(), until_ms));
+        assert_eq!(vec![device.signing_key], Device::signing_keys(&ca.certificate));
+        assert!((began_ms..=Clock::system().wall_ms()).contains(&device.issued_ms));
         assert_eq!(shown.verify(&both, None, until_ms), Err(DeviceRefusal::Expired(name())));
-        assert_eq!(
-            shown.verify(&both, None, issued_ms - 1),
-            Err(DeviceRefusal::NotYetValid(name()))
-        );
+        assert_eq!(shown.verify(&both, None, from_ms - 1), Err(DeviceRefusal::NotYetValid(name())));
         for authority in [other.certificate.as_str(), "", "no PEM"] {
             for now_ms in [NOW_MS, until_ms] {
                 assert_eq!(

@@ -43,7 +43,8 @@ async fn a_device_that_is_named_like_a_node_is_no_peer_and_no_principal() {
     }
     let own = ClientTls::for_client(&cluster.authority, Some(&cluster.client_identity())).unwrap();
     let accepted = handshake(&clients, ANY_NODE, &own).await.1.unwrap();
-    assert_eq!(accepted.client_certificate(), Some(ClientCertificate::Principal("alice".into())));
+    let shown = accepted.client_certificate();
+    assert!(matches!(shown, Some(ClientCertificate::Principal { name, .. }) if name == "alice"));
 }
 
 #[tokio::test]

@@ -16,7 +16,8 @@ use quorate_runtime::clock::Clock;
 pub fn fuzz_ticket(bytes: &[u8]) {
     let backend = SocketAddr::from(([127, 0, 0, 1], 1));
     if let Ok(Some(user)) = TicketUser::read(bytes, backend, 1) {
-        let content = Content { credentials: Credentials::Anonymous, user: Some(user) };
+        let content =
+            Content { credentials: Credentials::Anonymous, user: Some(user), origin: None };
         let encoded = minicbor::to_vec(&content).unwrap_or_default();
         assert_eq!(minicbor::decode::<Content>(&encoded).ok(), Some(content));
     }

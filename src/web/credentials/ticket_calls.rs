@@ -87,7 +87,25 @@ pub(crate) async fn redeem(
         OpenRefused::new(ErrorCode::NotReady, text)
     })?;
     let Used::Redeemed { sealed, number } = used else { return Err(invalid()) };
-    Ok((ticket.open(sealed).ok_or_else(invalid)?, Redeemed { holders, name, number }))
+    let content = ticket.open(sealed).ok_or_else(invalid)?;
+    if let Some((principal, seen)) = &content.origin {
+        check_revocation(web, principal, *seen)?;
+    }
+    Ok((content, Redeemed { holders, name, number }))
+}
+
+/// Refuses a ticket that was issued at the entry `seen`, if this principal was revoked or removed since.
+pub(super) fn check_revocation(
+    web: &WebContext,
+    principal: &str,
+    seen: u64,
+) -> Result<(), OpenRefused> {
+    let revocation = web.gateway.replication.view().configuration().logins().revocation(principal);
+    if revocation.is_some_and(|record| record.entry > seen) {
+        let text = "the ticket was revoked after it was issued; request a new one";
+        return Err(OpenRefused::new(ErrorCode::CredentialsRevoked, text));
+    }
+    Ok(())
 }
 
 impl Redeemed {

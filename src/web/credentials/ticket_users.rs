@@ -15,6 +15,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::WebContext;
+use crate::credentials::ticket_calls::check_revocation;
 use crate::credentials::ticket_lists::TopicLists;
 use crate::problem::Problem;
 use quorate_domain::limits::{
@@ -185,12 +186,8 @@ impl TicketUser {
         let backend = backend.map_err(hidden)?;
         let user = self.identify(web, &backend).await.map_err(hidden)?;
         // A revocation that this node has not applied yet rejects the command that opens the session.
-        let revocation =
-            web.gateway.replication.view().configuration().logins().revocation(&user.principal);
-        if revocation.is_some_and(|record| record.entry > self.seen) {
-            let text = "the user was revoked after the ticket was issued";
-            return Err(OpenRefused::new(ErrorCode::CredentialsRevoked, text));
-        }
+        check_revocation(web, &user.principal, self.seen)?;
+        check_revocation(web, &backend.principal, self.seen)?;
         let given = user.properties.clone();
         let opened =
             Box::pin(open::open_as(&web.gateway, client, hello, user, front, deadline)).await?;

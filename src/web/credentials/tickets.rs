@@ -83,6 +83,9 @@ pub(crate) struct Content {
     /// `None`: the session has the identity of these credentials.
     #[n(1)]
     pub(crate) user: Option<TicketUser>,
+    /// The principal that has requested the ticket, and the newest entry of the log that the issuing node knew.
+    #[n(2)]
+    pub(crate) origin: Option<(String, u64)>,
 }
 
 /// What is done with a ticket. The numbers are sent between members, and never reused.
@@ -415,7 +418,11 @@ mod tests {
 
     fn content() -> Content {
         let (principal, password) = ("ann".to_owned(), "secret".to_owned());
-        Content { credentials: Credentials::Password { principal, password }, user: None }
+        Content {
+            credentials: Credentials::Password { principal, password },
+            user: None,
+            origin: None,
+        }
     }
 
     fn draw_with(
@@ -523,7 +530,7 @@ mod tests {
         const BYTES: usize = 32 * 1024;
         let (tickets, pool) = start();
         let credentials = Credentials::Token("t".repeat(BYTES));
-        let content = Content { credentials, user: Some(TicketUser::default()) };
+        let content = Content { credentials, user: Some(TicketUser::default()), origin: None };
         let own = draw(&tickets, &pool, "shop").unwrap();
         let other = draw_with(&tickets, &pool, "bank", &content).unwrap();
         let most = USER_TICKETS_BYTES_MAX / BYTES;

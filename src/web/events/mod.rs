@@ -23,7 +23,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::client_stream::ClientConnection;
 use crate::client_stream::request_memory::RequestMemory;
-use crate::credentials::tickets::Content;
 use crate::credentials::{credentials_of, ticket_calls};
 use crate::events::lists::ListsMark;
 use crate::events::stream::Asked;
@@ -75,14 +74,14 @@ async fn listen(
     let after = parameters.one::<String>("after")?;
     let (from, lists) = last.or(after.as_deref()).map(ListsMark::split).unzip();
     let (from, lists) = (from.map(start).transpose()?, lists.unwrap_or_default());
-    let (Content { credentials, user }, ticket) = match parameters.one::<String>("ticket")? {
+    let (credentials, user, ticket) = match parameters.one::<String>("ticket")? {
         None => {
             let shown = credentials_of(&headers, context.log_in_cookie())?;
-            (Content { credentials: shown.unwrap_or(Credentials::Anonymous), user: None }, None)
+            (shown.unwrap_or(Credentials::Anonymous), None, None)
         }
         Some(ticket) => {
             match Box::pin(ticket_calls::redeem(&context, &ticket, Some(&selector))).await {
-                Ok((content, ticket)) => (content, Some(ticket)),
+                Ok((content, ticket)) => (content.credentials, content.user, Some(ticket)),
                 Err(refusal) => return refuse(refusal.into()),
             }
         }

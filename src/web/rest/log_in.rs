@@ -100,11 +100,12 @@ pub(super) async fn ticket(
         Some(user) => Some(user.identify(&context, &shown).await?.principal),
         None => None,
     };
+    let seen = gateway.replication.view().applied();
     if let Some(user) = &mut user {
-        user.seen = gateway.replication.view().applied();
+        user.seen = seen;
     }
     let account = context.pool.account(&shown.principal, &client, gateway.clock.now());
-    let content = Content { credentials, user };
+    let content = Content { credentials, user, origin: Some((shown.principal.clone(), seen)) };
     let ticket =
         Box::pin(ticket_quorum::issue(&context, &content, &shown.principal, &account)).await?;
     let ticket = json(&Ticket { ticket, expires_in_ms: milliseconds(TICKET_TIME), principal });

@@ -17,7 +17,9 @@ use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, OpenRefused};
 use quorate_domain::limits::ROLES_MAX;
 use quorate_domain::security::logins::Logins;
-use quorate_domain::security::store::{Issuer, SYSTEM_HANDLER, SecurityStore};
+use quorate_domain::security::store::{
+    Issuer, SYSTEM_HANDLER, SecurityStore, Token as StoredToken,
+};
 use quorate_domain::session::filter::{Filtered, roles_property};
 use quorate_domain::session::profile::{EXPIRY_TIME, GRANTED, SIGNING_KEY, TOKEN_DIGEST, granted};
 use quorate_protocol::ErrorCode;
@@ -301,18 +303,21 @@ impl Rules {
             return self.vouched_for(Shown::Certificate, identity.map_err(denial)?);
         }
         let text = match client.certified_principal() {
-            Some(principal) if self.store.principal(principal).is_some() => {
+            Some((principal, issued_ms)) if self.store.principal(principal).is_some() => {
+                if self.logins.refuses(principal, Some(issued_ms)) {
+                    return Err(revoked(Shown::Certificate, principal.to_owned()).into());
+                }
                 return Ok(self.known(principal));
             }
             // So that a certificate ends with its principal.
-            Some(principal) => {
+            Some((principal, _)) => {
                 format!("there is no principal {principal:?}, whose certificate came")
             }
             None => {
                 "no client certificate came, or the node's client.certificates is false".to_owned()
             }
         };
-        let principal = client.certified_principal().unwrap_or_default().to_owned();
+        let principal = client.certified_principal().unwrap_or_default().0.to_owned();
         let refusal = OpenRefused::new(ErrorCode::BadCredentials, text);
         Err(Denial { principal, ..Denial::new(Shown::Certificate, refusal) }.into())
     }
@@ -321,7 +326,8 @@ impl Rules {
         let hash = hexadecimal(&Secret::read(token)?.hash());
         let token = self.store.token(&hash).filter(|token| token.until_ms > self.now_ms)?;
         let expiry = (EXPIRY_TIME.to_owned(), token.until_ms.to_string());
-        Some(Authenticated { properties: [expiry].into(), ..self.known(&token.principal) })
+        let digest = (TOKEN_DIGEST.to_owned(), StoredToken::digest(&hash).to_owned());
+        Some(Authenticated { properties: [expiry, digest].into(), ..self.known(&token.principal) })
     }
 
     /// The JSON Web Token in the credentials, if it names a trusted issuer. It then decides alone, and is never a guess.

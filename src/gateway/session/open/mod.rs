@@ -55,10 +55,10 @@ pub struct ClientAddress {
 }
 
 impl ClientAddress {
-    /// The principal for which the cluster's CA has signed its certificate.
-    pub(crate) fn certified_principal(&self) -> Option<&str> {
+    /// The principal for which the cluster's CA has signed its certificate, and when it did so.
+    pub(crate) fn certified_principal(&self) -> Option<(&str, u64)> {
         match self.certificate.as_ref()? {
-            ClientCertificate::Principal(principal) => Some(principal),
+            ClientCertificate::Principal { name, issued_ms } => Some((name, *issued_ms)),
             ClientCertificate::Device(_) => None,
         }
     }

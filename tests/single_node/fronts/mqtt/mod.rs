@@ -1,7 +1,7 @@
 //! The port for MQTT: messages, subscriptions, wills and permissions.
 #![expect(clippy::indexing_slicing, reason = "a packet that is too short fails the test")]
 
-mod device;
+pub(super) mod device;
 mod encryption;
 mod imported_hashes;
 mod limits;

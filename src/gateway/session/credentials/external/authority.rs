@@ -1,11 +1,10 @@
 //! Logins with the certificate of a device, under a `trust authority` rule.
 
-use std::collections::BTreeMap;
-
 use super::Identity;
 use crate::certificates::{ClientCertificate, DeviceRefusal};
 use crate::session::open::ClientAddress;
 use quorate_domain::security::store::SecurityStore;
+use quorate_domain::session::profile::SIGNING_KEY;
 
 /// The device that a client is; `None` if it has shown no certificate, or one of the cluster's CA. The first authority by
 /// name that accepts the certificate decides.
@@ -25,7 +24,7 @@ pub(in crate::session::credentials) fn identify(
                 return Some(Ok(Identity {
                     principal: format!("{name}:{}", device.name),
                     roles: authority.roles.clone(),
-                    properties: BTreeMap::new(),
+                    properties: [(SIGNING_KEY.to_owned(), device.signing_key)].into(),
                     issued_ms: device.issued_ms,
                     until_ms: device.until_ms,
                 }));

@@ -1,4 +1,5 @@
-//! Lets the leader close the sessions whose tokens were signed with a key that their issuer no longer has.
+//! Lets the leader close the sessions whose tokens or certificates were signed with a key that their issuer or
+//! authority no longer has.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::key_set::{Key, KeySet};
+use crate::certificates::Device;
 use crate::context::GatewayContext;
 use quorate_domain::command::{CloseSession, Command};
 use quorate_domain::effect::CloseReason;
@@ -43,22 +45,28 @@ pub(super) async fn run(context: &GatewayContext) {
     }
 }
 
-/// A value that changes with the keys of any issuer; `None` if this node has nothing to search for.
+/// A value that changes with the keys of any issuer or authority; `None` if this node has nothing to search for.
 fn keys_version(context: &GatewayContext) -> Option<(u64, Option<u64>)> {
     let view = context.replication.shared_view();
     let rules = view.configuration().security();
     let changed_ms = rules.logins().key_sets().map(|(_, set)| set.changed_ms).max();
-    let is_needed = context.replication.is_leader() && rules.store().issuers().next().is_some();
+    let store = rules.store();
+    let has_providers = store.issuers().next().is_some() || store.authorities().next().is_some();
+    let is_needed = context.replication.is_leader() && has_providers;
     is_needed.then(|| (rules.version(), changed_ms))
 }
 
 fn search(view: &Machine, now_ms: u64) -> Vec<SessionId> {
     let configuration = view.configuration();
-    let current: BTreeMap<&str, Vec<String>> = (configuration.security().store().issuers())
+    let store = configuration.security().store();
+    let of_authorities =
+        store.authorities().map(|(name, it)| (name, Device::signing_keys(&it.certificate)));
+    let current: BTreeMap<&str, Vec<String>> = (store.issuers())
         .filter_map(|(name, _)| {
             let set = KeySet::parse(configuration.keys_of(name)?).ok()?;
             Some((name, set.named(None).into_iter().map(Key::fingerprint).collect()))
         })
+        .chain(of_authorities)
         .collect();
     let withdrawn = |session: &Session| {
         let keys = current.get(session.principal().split_once(':')?.0)?;

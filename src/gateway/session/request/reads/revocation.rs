@@ -1,5 +1,4 @@
-//! Revokes the tokens or certificates of an identity of a trusted issuer or authority, and closes its sessions.
-//! Also lists the revocations.
+//! Revokes the tokens, certificates and tickets of a principal, and closes its sessions. Also lists the revocations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +9,18 @@ use super::configure::{asked_by, configure, configured, not_proposed};
 use super::{Reader, refused};
 use crate::context::GatewayContext;
 use crate::session::refusal::RETRY_MS;
+use crate::session::request::security;
 use quorate_domain::command::{CloseSession, Command, RevocationChange, RevokeLogins};
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{Index, SessionId};
 use quorate_domain::limits::PRINCIPAL_BYTES_MAX;
 use quorate_domain::machine::Machine;
+use quorate_domain::security::script::Statement;
 use quorate_domain::session::record::Session;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
 use quorate_protocol::read::security::{
-    ListedRevocation, REVOCATIONS_LISTED_MAX, Revocation, RevocationAction,
+    ListedRevocation, REVOCATIONS_LISTED_MAX, Revocation, RevocationAction, SecurityChange,
 };
 
 /// Sessions whose ends are proposed at the same time.
@@ -76,26 +77,53 @@ async fn carry_out(
     });
     let (outcome, index) = configure(&context, &reader, &command, patience).await?;
     let answer = configured(outcome)?;
-    if ends_sessions {
-        close_sessions(&context, principal, index, patience).await?;
+    if !ends_sessions {
+        return Ok(answer);
+    }
+    if !context.replication.applied(index.entry(), patience).await {
+        let text = "the credentials are revoked, but their sessions have not been closed";
+        return Err(refused(ErrorCode::Deadline, text, Some(RETRY_MS)));
+    }
+    let is_stored = context.stored_password(&principal).is_some();
+    // The reader needs its session to remove the tokens. That comes last, because it may end this session too.
+    let spared = is_stored.then_some(reader.session);
+    close_sessions(&context, principal.clone(), index, spared, patience).await?;
+    if is_stored {
+        let script = Statement::RemoveTokensOf(principal).to_string();
+        let change = SecurityChange {
+            id: 0,
+            script,
+            replaces: false,
+            expected: None,
+            check: false,
+            warns: None,
+        };
+        Box::pin(security::change(&context, &reader, &change, patience)).await?;
     }
     Ok(answer)
 }
 
-/// Closes the principal's sessions that are older than its revocation. Apply opens no later one with older credentials.
+/// Closes the sessions of the principal, and of the users of its tickets, that are older than its revocation. Apply opens no
+/// later one with older credentials.
 async fn close_sessions(
     context: &GatewayContext,
     principal: String,
     revoked_at: Index,
+    spared: Option<SessionId>,
     patience: Duration,
 ) -> Result<(), Answer> {
-    if !context.replication.applied(revoked_at.entry(), patience).await {
-        let text = "the credentials are revoked, but their sessions have not been closed";
-        return Err(refused(ErrorCode::Deadline, text, Some(RETRY_MS)));
-    }
     let view = context.replication.view();
     let search = move || -> Vec<SessionId> {
-        let is_revoked = |it: &&Session| it.principal() == principal && it.opened_at() < revoked_at;
+        let store = view.configuration().security().store();
+        let is_its_user = |name: &str| {
+            name.split_once(':').is_some_and(|(backend, _)| backend == principal)
+                && store.is_ticket_user(name)
+        };
+        let is_revoked = |it: &&Session| {
+            (it.principal() == principal || is_its_user(it.principal()))
+                && it.opened_at() < revoked_at
+                && Some(it.id()) != spared
+        };
         view.sessions().iter().filter(is_revoked).map(Session::id).collect()
     };
     let sessions = context.supervisor.blocking("revoked sessions", search).await;
