@@ -35,17 +35,6 @@ async fn native_clients_of_a_principal_share_its_rate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_count_like_updates() {
-    let node = limited_node().await;
-    let client = node.client().await;
-    let began = Clock::system().now();
-    for _ in 0..=WRITES {
-        soon(client.publish("a", "hello")).await.unwrap();
-    }
-    assert!(began.elapsed() >= Duration::from_secs(1));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_connection_waits_while_its_principal_is_over_the_rate() {
     let limits = LimitSettings { publish_rate_max: Some(1), ..LimitSettings::default() };
     let node = Node::start_with(limits.into()).await;

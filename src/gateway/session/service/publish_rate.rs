@@ -11,6 +11,7 @@ use crate::context::GatewayContext;
 use quorate_domain::command::Command;
 use quorate_domain::command::target::{Access, Target};
 use quorate_domain::security::entitlement::Entitlement;
+use quorate_protocol::read::Query;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 use quorate_runtime::telemetry::metrics;
@@ -85,6 +86,20 @@ impl Session {
         }
     }
 
+    /// Counts a change of the security rules, which arrives as a read.
+    pub(super) fn count_query(&mut self, query: &Query, now: Instant) {
+        if matches!(
+            query,
+            Query::SetAnonymous(_)
+                | Query::SetPassword(_)
+                | Query::ChangeSecurity(_)
+                | Query::AddToken(_)
+                | Query::RevokeLogins(_)
+        ) {
+            self.count_write(now);
+        }
+    }
+
     /// Whether a role sets its publish rate, in place of the settings.
     #[must_use]
     pub fn has_rate_of_role(&self) -> bool {
@@ -100,12 +115,32 @@ pub(super) fn rate_of(context: &GatewayContext, entitlement: Entitlement) -> Opt
     }
 }
 
+/// A command counts unless it is listed here, so that a new command cannot escape the limit.
 fn writes(command: &Command) -> usize {
+    match command {
+        // A session must be able to subscribe, acknowledge, wait for its turn and leave at any rate of writes.
+        Command::Select(_)
+        | Command::Subscribe(_)
+        | Command::Listen(_)
+        | Command::Unlisten(_)
+        | Command::RegisterHandler(_)
+        | Command::UnregisterHandler(_)
+        | Command::RecordReceipts(_)
+        | Command::ReleaseMessage(_)
+        | Command::SettleRemainder(_)
+        | Command::TakeJobs(_)
+        | Command::AcquireLock(_)
+        | Command::ReleaseLock(_)
+        | Command::SetWill(_)
+        | Command::SetReconnectTimeout(_)
+        | Command::CloseSession(_)
+        | Command::Refused(_) => return 0,
+        Command::PrependEvents(prepend) => return prepend.events.len().max(1),
+        _ => {}
+    }
     match command.target() {
-        Target::Nothing
-        | Target::Copies(_)
-        | Target::Path(_, Access::LookUp | Access::LeaveWill | Access::PublishWill(_)) => 0,
-        Target::Id(..) | Target::Path(..) | Target::Selector(_) => 1,
+        Target::Copies(_) | Target::Path(_, Access::LookUp | Access::PublishWill(_)) => 0,
+        Target::Nothing | Target::Id(..) | Target::Path(..) | Target::Selector(_) => 1,
         // A transaction that only checks is written to the log too.
         Target::Steps(steps) => steps.iter().filter(|step| step.is_write()).count().max(1),
     }

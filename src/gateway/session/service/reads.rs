@@ -63,6 +63,7 @@ impl Session {
                 );
             }
         };
+        self.count_query(&read.query, now);
         match read.query {
             Query::Request(asked) => {
                 self.send_request(correlation, asked, for_request, permit, out)
