@@ -118,6 +118,8 @@ pub(crate) enum ItemKind {
     KeyedAnswer = 80,
     WorkQueue = 90,
     Job = 91,
+    /// How far the sequences of locks are ahead of the log.
+    LockLead = 100,
     OwnerNeedsPermission = 150,
 }
 

@@ -30,7 +30,6 @@ mod members;
 pub mod peer;
 mod proposing;
 mod recent_messages;
-mod renumbering;
 mod repair;
 mod settings;
 mod start;
@@ -56,7 +55,7 @@ pub use log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
 pub use log_state::replay::clock_check::{ClockCheck, ClockWentBack};
 pub use log_state::replay::offline::{state_at_time, state_before};
 pub use members::directory_check::Dismissal;
-pub use renumbering::{entry_beyond, is_usable_clock};
+pub use quorate_domain::node::renumbering::{entry_beyond, is_usable_clock};
 pub use repair::accept_loss::{AcceptLossError, AcceptedLoss, accept_loss, members};
 pub use repair::doubts::clear_doubts;
 pub use settings::{

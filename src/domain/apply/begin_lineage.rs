@@ -8,10 +8,12 @@ use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::InternalRules;
 use crate::command::samples::Choices;
 use crate::configuration::{ClusterIdentity, Configuration};
-use crate::context::{Decision, Effects};
+use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{Lineage, SessionId};
+use crate::node::renumbering::entry_beyond;
 use crate::outcome::Outcome;
+use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 
 /// Begin a new lineage: committed entries were lost, so positions may name others than before.
@@ -54,20 +56,32 @@ impl InternalRules for BeginLineage {
 impl BeginLineage {
     pub(crate) fn apply(
         &self,
+        sessions: &mut SessionTable,
         configuration: &mut Configuration,
+        context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        let lineage = self.lineage;
-        let Some(identity) = configuration.identity() else {
-            return Ok(Outcome::Unchanged);
-        };
-        if identity.lineage == lineage {
+        if !self.change_identity(configuration) {
             return Ok(Outcome::Unchanged);
         }
+        if context.rules.new_lineage_raises_fencing_tokens {
+            let (entry, now_ms) = (context.index.entry(), context.wall_time_ms);
+            let reached = entry.saturating_add(sessions.locks().lead());
+            sessions.set_lock_lead(entry_beyond(reached, now_ms, now_ms).saturating_sub(entry));
+        }
+        effects.push(Effect::Configuration);
+        Ok(Outcome::Done)
+    }
+
+    /// Returns false if there is no cluster yet, or if it has this lineage already.
+    pub(crate) fn change_identity(&self, configuration: &mut Configuration) -> bool {
+        let lineage = self.lineage;
+        let Some(identity) = configuration.identity().filter(|it| it.lineage != lineage) else {
+            return false;
+        };
         configuration.set_identity(ClusterIdentity { lineage, ..identity });
         // A lineage has its own folder in the store.
         configuration.set_backup(None);
-        effects.push(Effect::Configuration);
-        Ok(Outcome::Done)
+        true
     }
 }

@@ -121,7 +121,7 @@ macro_rules! table {
             16 = bootstrap_cluster::BootstrapCluster(configuration, context, effects),
             17 = set_password::SetPassword(configuration, context, effects),
             18 = set_anonymous::SetAnonymous(configuration, context, effects),
-            19 = begin_lineage::BeginLineage(configuration, effects),
+            19 = begin_lineage::BeginLineage(sessions, configuration, context, effects),
             20 = add_member::AddMember(configuration, context, effects),
             21 = set_member_role::SetMemberRole(configuration, context, effects),
             22 = control_sessions::ControlSessions(topics, sessions, configuration, context, effects),

@@ -49,13 +49,17 @@ impl Machine {
         Self { clock, topics, sessions, configuration, views, keys, queues, ..Self::default() }
     }
 
-    /// Begins a lineage without an entry in the log.
+    /// Begins a lineage without an entry in the log, after [`skip_to`](Self::skip_to) has raised the fencing tokens.
     pub fn begin_lineage(&mut self, lineage: Lineage) {
-        self.apply_unlogged(&Command::BeginLineage(BeginLineage { lineage }));
+        BeginLineage { lineage }.change_identity(&mut self.configuration);
     }
 
     /// Continues after `entry`, without the log up to there. The audit trail records the reason.
     pub fn skip_to(&mut self, entry: u64, wall_time_ms: u64, reason: String) {
+        // A lead on top of the new entry would put the fencing tokens ahead of those of a later restore.
+        if entry > self.applied().saturating_add(self.sessions.locks().lead()) {
+            self.sessions.set_lock_lead(0);
+        }
         self.pass(entry);
         self.sessions.forget_unreleased();
         if self.has_queue() {
@@ -153,5 +157,89 @@ impl Machine {
             proposals,
         };
         self.apply(self.applied(), &payload).outcomes.pop().map(|it| it.outcome)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::fixture::{Fixture, ONE, TWO, path};
+    use crate::command::{AcquireLock, BootstrapCluster, ReleaseLock};
+    use crate::id::ClusterId;
+    use crate::node::feature_level::FeatureLevel;
+    use crate::node::renumbering::entry_beyond;
+    use crate::session::locks::LockScope;
+
+    /// A day in the year 2027.
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    fn cluster_at(log_time_ms: u64) -> Fixture {
+        let mut fixture = Fixture { log_time_ms, ..Fixture::empty() };
+        fixture.cluster(Command::BootstrapCluster(BootstrapCluster {
+            cluster: ClusterId(4),
+            lineage: Lineage(5),
+            members: [].into(),
+            admin_password: String::new(),
+            anonymous: false,
+            feature_level: FeatureLevel::NEWEST,
+        }));
+        fixture.with_sessions()
+    }
+
+    fn begin(fixture: &mut Fixture, lineage: u64) {
+        let begin = Command::BeginLineage(BeginLineage { lineage: Lineage(lineage) });
+        assert_eq!(fixture.cluster(begin).0, Outcome::Done);
+    }
+
+    /// The entries in the tokens of a free lock and of the same lock when it passes to a waiting session.
+    fn tokens(fixture: &mut Fixture) -> [u64; 2] {
+        let acquire = AcquireLock { name: path("l"), scope: LockScope::Session, wait: true };
+        for session in [ONE, TWO] {
+            fixture.send(session, Command::AcquireLock(acquire.clone()));
+        }
+        [ONE, TWO].map(|session| {
+            let lock = fixture.machine.sessions.locks().get("l").unwrap().clone();
+            assert_eq!(lock.holder.session, session);
+            let release = ReleaseLock { name: path("l"), request: None };
+            fixture.send(session, Command::ReleaseLock(release));
+            lock.sequence.entry()
+        })
+    }
+
+    fn skip(fixture: &mut Fixture, now_ms: u64) {
+        let machine = &mut fixture.machine;
+        fixture.entry = entry_beyond(machine.applied(), machine.wall_time_ms(), now_ms);
+        machine.skip_to(fixture.entry, now_ms, String::new());
+        machine.begin_lineage(Lineage(99));
+    }
+
+    #[test]
+    fn fencing_tokens_rise_through_lost_entries_snapshots_and_restores() {
+        // The lost history has itself begun a lineage, a second before the surviving one does.
+        let (mut lost, mut fixture) = (cluster_at(NOW_MS), cluster_at(NOW_MS + 1_000));
+        let mut seen = tokens(&mut lost).to_vec();
+        begin(&mut lost, 6);
+        seen.extend(tokens(&mut lost));
+        begin(&mut fixture, 7);
+        seen.extend(tokens(&mut fixture));
+        fixture.machine = Machine::from_records(fixture.machine.to_records()).unwrap();
+        seen.extend(tokens(&mut fixture));
+        let later_ms = fixture.machine.wall_time_ms() + 60_000;
+        skip(&mut fixture, later_ms);
+        seen.extend(tokens(&mut fixture));
+        // The second restore is of a backup from before the loss.
+        let mut earlier = cluster_at(NOW_MS);
+        skip(&mut earlier, later_ms + 60_000);
+        seen.extend(tokens(&mut earlier));
+        assert!(seen.is_sorted_by(|a, b| a < b), "{seen:?}");
+    }
+
+    #[test]
+    fn a_loss_that_is_accepted_without_a_usable_clock_keeps_the_lead() {
+        let mut fixture = cluster_at(NOW_MS);
+        begin(&mut fixture, 6);
+        let [_, before] = tokens(&mut fixture);
+        skip(&mut fixture, 0);
+        assert!(tokens(&mut fixture)[0] > before + 1_000_000_000);
     }
 }

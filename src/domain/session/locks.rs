@@ -2,7 +2,8 @@
 //!
 //! A lock exists while somebody holds it. Each time that it is given to a session it gets a *sequence*, the
 //! index of the command that gave it: later holders have higher ones, so whoever writes on behalf of a lock can
-//! show that it still holds it (a *fencing token*).
+//! show that it still holds it (a *fencing token*). After the loss of committed entries, whose indexes the log uses
+//! again, the sequences have a *lead* over the indexes.
 //!
 //! A lock whose name begins with [`WRITER`] protects topics: its holder is the *exclusive writer* of the branch that
 //! the rest of the name is.
@@ -62,7 +63,7 @@ pub struct Holder {
 /// A lock that a session holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lock {
-    /// The command that gave it to its holder.
+    /// The command that gave it to its holder, plus the [lead](LockTable::lead) at that time.
     pub sequence: Index,
     pub holder: Holder,
     /// Who gets it next, in the order of the commands that asked for it.
@@ -77,12 +78,18 @@ pub struct LockTable {
     by_session: OrdMap<(SessionId, Arc<str>), Option<Index>>,
     /// Locks that protect topics. Updates look for theirs only if there are any.
     writers: usize,
+    lead: u64,
     sum: ItemSum,
 }
 
 /// Estimated memory of a session's place in a lock, in bytes.
 pub(super) fn place_bytes(name: &str) -> usize {
     HOLDER_BYTES + 2 * name.len()
+}
+
+/// A table without a lead has the hash that earlier feature levels give it.
+fn lead_item(entries: u64) -> u64 {
+    if entries == 0 { 0 } else { item(ItemKind::LockLead, [entries]) }
 }
 
 /// The item of one place: a holder has the sequence of the lock, one that waits the command that asked.
@@ -100,6 +107,22 @@ fn place_item(name: &str, is_held: bool, index: Index, holder: &Holder) -> u64 {
 }
 
 impl LockTable {
+    /// The number of entries by which a new sequence is ahead of the index of its command.
+    #[must_use]
+    pub fn lead(&self) -> u64 {
+        self.lead
+    }
+
+    pub(super) fn set_lead(&mut self, entries: u64) {
+        self.sum.remove(lead_item(self.lead));
+        self.sum.add(lead_item(entries));
+        self.lead = entries;
+    }
+
+    fn sequence_at(&self, index: Index) -> Index {
+        Index::new(index.entry().saturating_add(self.lead), index.offset())
+    }
+
     /// The lock of a name, if somebody holds it.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Lock> {
@@ -178,7 +201,7 @@ impl LockTable {
         let known = self.by_session.get(&place).copied();
         let Some(lock) = self.locks.get_mut(&name) else {
             self.by_session.insert(place, None);
-            return self.hold(&name, holder, index, OrdMap::new());
+            return self.hold(&name, holder, self.sequence_at(index), OrdMap::new());
         };
         let (is_held, asked) = match known {
             Some(None) => (true, lock.sequence),
@@ -222,7 +245,7 @@ impl LockTable {
         waiting.remove(&asked);
         self.sum.remove(place_item(name, false, asked, &next));
         self.by_session.insert((next.session, Arc::clone(name)), None);
-        self.hold(name, next, index, waiting);
+        self.hold(name, next, self.sequence_at(index), waiting);
         Some(next.session)
     }
 
@@ -293,6 +316,6 @@ impl LockTable {
             let waiting = waiting.map(|(asked, waits)| place_item(name, false, *asked, waits));
             std::iter::once(held).chain(waiting)
         });
-        items.collect::<ItemSum>().value()
+        items.chain([lead_item(self.lead)]).collect::<ItemSum>().value()
     }
 }

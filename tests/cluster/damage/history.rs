@@ -3,9 +3,12 @@
 //! entries.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use quorate::client::Event;
+use quorate::client::{Event, LockScope};
+use quorate::domain::id::Index;
 use quorate::replication::NodeState;
+use quorate::supervisor::ExitCode;
 
 use super::copies::copy;
 use crate::clients::{Gateways, soon};
@@ -25,6 +28,40 @@ fn segments_in(dir: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(dir).unwrap().flatten().map(|file| file.path()).collect()
 }
 
+/// The fencing token that the next holder of a lock gets at a node.
+async fn fencing_token(cluster: &TestCluster, node: &str) -> Index {
+    let gateways = Gateways::open(cluster);
+    let client = gateways.client(&[node]).await;
+    let token = soon(client.lock("l", LockScope::Session)).await.unwrap().sequence();
+    client.close().await;
+    for gateway in gateways.by_node.values() {
+        gateway.stop(PATIENCE).await;
+    }
+    token
+}
+
+/// Starts a node whose committed entries the others lack. If they do not answer within a second, as on a busy machine, the
+/// node finds the loss only while it runs. It exits then, and is started again, as a service manager would do.
+async fn rejoin(cluster: &mut TestCluster, node: &str) {
+    for _ in 0..5 {
+        let running = cluster.try_start(node, cluster.dir_of(node)).await.unwrap();
+        let exit = soon(async {
+            tokio::select! {
+                _ = running.node.started() => None,
+                exit = running.supervisor.exit_requested() => Some(exit),
+            }
+        });
+        let Some(exit) = exit.await else {
+            cluster.up.insert(node.to_owned(), running);
+            return;
+        };
+        assert_eq!(exit.code, ExitCode::POISONED, "{exit}");
+        running.node.stop(Duration::ZERO).await;
+        running.supervisor.stop(PATIENCE).await;
+    }
+    panic!("{node} exits at every start");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn committed_entries_that_the_others_have_lost_are_quarantined() {
     let mut cluster = TestCluster::three().await;
@@ -42,6 +79,7 @@ async fn committed_entries_that_the_others_have_lost_are_quarantined() {
     for value in 2..=60 {
         writer.ask(&update(topic, value)).await;
     }
+    let lost_token = fencing_token(&cluster, "n1").await;
     let last = cluster.settle().await;
     cluster.stop_all().await;
 
@@ -64,7 +102,7 @@ async fn committed_entries_that_the_others_have_lost_are_quarantined() {
     let is_value = |event: &Event| matches!(event, Event::Value { .. });
     while !is_value(&soon(events.next()).await.unwrap()) {}
     let before = cluster.node("n2").lineage();
-    cluster.start(&["n1"]).await;
+    rejoin(&mut cluster, "n1").await;
     cluster.settle().await;
     // Positions of the lost entries are invalid, and a client that continues from one starts over.
     let lineage = cluster.node("n1").lineage();
@@ -84,6 +122,9 @@ async fn committed_entries_that_the_others_have_lost_are_quarantined() {
     let n1 = cluster.node("n1");
     until("n1 is ready", || *n1.state().borrow() == NodeState::Ready).await;
     assert_eq!(number(n1, "t"), Some(1_010));
+    let token = fencing_token(&cluster, "n1").await;
+    assert!(n1.view().applied() < lost_token.entry(), "the log has not passed the lost entries");
+    assert!(token > lost_token, "{token} follows {lost_token}");
     let copies = quarantined(&cluster.dir_of("n1"));
     assert_eq!(copies.len(), 1, "{copies:?}");
     assert!(copies[0].to_string_lossy().contains(&format!("-{last}.")), "{copies:?}");
@@ -97,6 +138,7 @@ async fn committed_entries_that_the_others_have_lost_are_quarantined() {
     cluster.settle().await;
     assert_eq!(number(cluster.node("n1"), "t"), Some(1_011));
     assert_eq!(cluster.node("n1").lineage(), lineage, "it is begun once");
+    assert!(fencing_token(&cluster, "n1").await > token);
     assert_eq!(quarantined(&cluster.dir_of("n1")), copies);
     cluster.stop_all().await;
 }

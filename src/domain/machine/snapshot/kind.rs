@@ -41,6 +41,7 @@
 //!              version 9 on                        of the topic before, which is a time series, oldest first
 //! 31 collector put u64 · text name · definition, from version 9 on
 //! 32 mapping   changes of all mappings u32 (in the first, which has no more) · text branch · pairs (session filter, topic branch)
+//!              · [suspended u8 · text author · texts roles, from feature level 9 on]
 //! 33 remote    put u64 · steps u64 · resets u64 · flags u8 (1 position, 2 leaving) · text name · text selector · text branch
 //!              · text principal · text credentials · texts addresses · [lineage u64 · index u64 · ordinal u32], from version 9 on
 //! 34 passing   number u64 · depth u8 · text path · next view u64 · command u64 · flags u8 (1 value, 2 transient, 4 headers)
@@ -62,6 +63,7 @@
 //! 52 console   until u64 · text hash of a token · text principal, from feature level 7 on
 //! 53 logout    the newest entry that has ended a console login u64, from feature level 7 on
 //! 54 backup    store u64 · entry u64 · snapshot u64 · reported at u64 · wanted snapshot u64 · stopped u64, from feature level 8 on
+//! 55 lock lead entries u64 by which the sequences of locks are ahead of the log, from feature level 9 on
 //! 60 keyed     owner u64 · name u128 · request u128 · index u64 · session u64 · request number u64 · log time u64 · outcome,
 //!              from feature level 8 on
 //! 70 work queue CBOR (see `work_queue/queue.rs`), from feature level 8 on
@@ -115,6 +117,7 @@ pub(super) const REVOCATION: u8 = 51;
 pub(super) const CONSOLE_TOKEN: u8 = 52;
 pub(super) const LOGOUT: u8 = 53;
 pub(super) const BACKUP: u8 = 54;
+pub(super) const LOCK_LEAD: u8 = 55;
 pub(super) const KEYED_ANSWER: u8 = 60;
 pub(super) const WORK_QUEUE: u8 = 70;
 pub(super) const JOB: u8 = 71;

@@ -88,6 +88,11 @@ impl SessionTable {
         self.get(id).is_some_and(|it| it.handler_bytes + it.will_bytes + it.lock_bytes > 0)
     }
 
+    /// Sets the [lead](LockTable::lead) of the sequences that locks get from now on.
+    pub(crate) fn set_lock_lead(&mut self, entries: u64) {
+        self.locks.set_lead(entries);
+    }
+
     /// Adds a lock of a snapshot; false if it cannot be.
     pub(crate) fn restore_lock(&mut self, name: &str, lock: Lock) -> bool {
         for holder in std::iter::once(&lock.holder).chain(lock.waiting.values()) {

@@ -138,6 +138,7 @@ impl Reader {
             kind::SESSION => self.session(body),
             kind::SELECTION | kind::LISTENING | kind::ANSWER => self.of_session(body),
             kind::LOCK => self.lock(body),
+            kind::LOCK_LEAD => self.lock_lead(body),
             kind::REMOVAL => self.removal(body),
             kind::WILL => self.will(body),
             kind::WILL_MARK => self.will_mark(body),
@@ -230,6 +231,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         | kind::COLLECTOR..=kind::REMOTE
         | kind::UNUSED..=kind::MESSAGE_TOPIC => (WITH_VIEWS, kind::HEAD..=kind),
         kind::BACKUP => (WITH_VIEWS, kind::HEAD..=kind::LOGOUT),
+        kind::LOCK_LEAD => (WITH_VIEWS, kind::HEAD..=kind::BACKUP),
         kind::QUEUE => (WITH_VIEWS, kind::HEAD..=kind::CAPACITY),
         kind::QUEUED => (WITH_VIEWS, kind::QUEUE..=kind),
         // A local log has it at a lower feature level.

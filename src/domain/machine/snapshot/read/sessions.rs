@@ -160,6 +160,11 @@ impl Reader {
         }
     }
 
+    pub(super) fn lock_lead(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        self.machine.sessions.set_lock_lead(body.u64()?);
+        Ok(())
+    }
+
     pub(super) fn overflow(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         match self.machine.sessions.record_overflow(SessionId(body.u64()?), body.u64()?) {
             true => Ok(()),

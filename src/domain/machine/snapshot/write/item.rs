@@ -83,6 +83,7 @@ pub(super) enum Item<'a> {
     ConsoleToken(&'a str, &'a Token),
     Logout(u64),
     Backup(BackupRecord),
+    LockLead(u64),
     KeyedAnswer(&'a KeyedAnswer),
     WorkQueue(&'a work_queue::Queue),
     Job(&'a Job),
@@ -137,6 +138,7 @@ impl Item<'_> {
             Self::ConsoleToken(..) => kind::CONSOLE_TOKEN,
             Self::Logout(_) => kind::LOGOUT,
             Self::Backup(_) => kind::BACKUP,
+            Self::LockLead(_) => kind::LOCK_LEAD,
             Self::KeyedAnswer(_) => kind::KEYED_ANSWER,
             Self::WorkQueue(_) => kind::WORK_QUEUE,
             Self::Job(_) => kind::JOB,
@@ -230,6 +232,7 @@ impl Item<'_> {
             Self::Revocation(principal, one) => body::put_revocation(record, principal, *one),
             Self::ConsoleToken(hash, token) => body::put_console_token(record, hash, token),
             Self::Logout(entry) => record.put_u64_le(*entry),
+            Self::LockLead(entries) => record.put_u64_le(*entries),
             Self::Backup(backup) => {
                 backup.words().into_iter().for_each(|word| record.put_u64_le(word))
             }

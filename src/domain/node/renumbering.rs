@@ -1,4 +1,5 @@
 //! Where a log continues after a restore or an accepted loss, so that no position, version or fencing token is used twice.
+//! A running cluster that has lost entries cannot move its log, so only its fencing tokens continue there.
 //!
 //! Nobody knows how far the lost log got, and two restores from one file know nothing of each other. So the number follows the
 //! wall clock, at a rate that no log sustains.
