@@ -52,6 +52,14 @@ pub enum ConfigError {
         /// The most similar known key, if there is one.
         nearest: Option<&'static str>,
     },
+    /// An environment variable whose name is nearly that of a setting.
+    #[error("the variable {name} is not a setting; rename it to {nearest}, or unset it")]
+    UnknownVariable {
+        /// The name in the environment.
+        name: String,
+        /// The name of the most similar setting.
+        nearest: String,
+    },
     /// A required key is missing.
     #[error("{key} is missing: {fix}")]
     Missing {

@@ -207,8 +207,9 @@ fn every_key_is_understood() {
 }
 
 #[test]
-fn an_empty_directory_name_draws_a_warning() {
-    assert!(parse("dir = ''").unwrap().warnings[0].starts_with("dir is empty"));
+fn an_empty_directory_name_is_refused() {
+    let refusal = parse("dir = ''").unwrap_err().to_string();
+    assert!(refusal.starts_with("dir = \"\": must not be empty"), "{refusal}");
     assert!(parse("dir = '.'").unwrap().warnings.is_empty());
 }
 

@@ -8,9 +8,12 @@ use super::settings::{known_keys, variable_readers};
 use super::table::Written;
 
 const PREFIX: &str = "QUORATE_";
-/// An unknown name that differs from a setting's in more places is taken for that of another program: Kubernetes, for
-/// one, sets `QUORATE_PORT` for a service named `quorate`.
+/// An unknown name that differs from a setting's in more places is taken for that of another program.
 const MISSPELLING_MAX: usize = 2;
+/// A name up to this length may differ in one place only, because `QUORATE_HOME` is no misspelling of `QUORATE_NAME`.
+const SHORT_NAME_BYTES: usize = PREFIX.len() + 4;
+/// No setting has these words. Kubernetes sets `QUORATE_NODE_PORT`, for example, for a service named `quorate-node`.
+const KUBERNETES_WORDS: [&str; 2] = ["PORT", "SERVICE"];
 
 /// What the environment has contributed to the settings.
 #[derive(Debug, Default)]
@@ -32,7 +35,7 @@ impl Variables {
                 continue;
             };
             let Some(&(key, read)) = readers.iter().find(|(key, _)| name_of(key) == name) else {
-                applied.warnings.extend(misspelling(name));
+                refuse_misspelling(name)?;
                 continue;
             };
             let value = read(text.to_str().ok_or_else(|| ConfigError::Value {
@@ -87,8 +90,18 @@ fn name_of(key: &str) -> String {
     format!("{PREFIX}{}", key.replace('.', "_").to_ascii_uppercase())
 }
 
-fn misspelling(name: &str) -> Option<String> {
-    let distances = variable_names().map(|known| (strsim::levenshtein(name, &known), known));
-    let (_, known) = distances.min().filter(|(distance, _)| *distance <= MISSPELLING_MAX)?;
-    Some(format!("{name} is not a setting and has no effect; did you mean {known}?"))
+/// A node that ignored a misspelt variable would run without the backup or the limit that the operator has asked for.
+fn refuse_misspelling(name: &str) -> Result<(), ConfigError> {
+    if name.split('_').any(|word| KUBERNETES_WORDS.contains(&word)) {
+        return Ok(());
+    }
+    let capitals = name.to_ascii_uppercase();
+    let distances = variable_names().map(|known| (strsim::osa_distance(&capitals, &known), known));
+    let is_near = |(distance, known): &(usize, String)| {
+        *distance <= if known.len() > SHORT_NAME_BYTES { MISSPELLING_MAX } else { 1 }
+    };
+    match distances.filter(is_near).min() {
+        Some((_, nearest)) => Err(ConfigError::UnknownVariable { name: name.to_owned(), nearest }),
+        None => Ok(()),
+    }
 }

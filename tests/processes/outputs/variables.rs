@@ -61,13 +61,26 @@ fn wrong_variables_are_named_and_foreign_ones_ignored() {
     let check = |name, text| config(&["check", "etc/node.toml"], &[(name, text)]);
     for (name, text, code, expected) in [
         ("QUORATE_NODE_WORKERS", "0", 2, "node.workers = 0 (QUORATE_NODE_WORKERS is set): from 1"),
-        ("QUORATE_NODE_WORKER", "2", 0, "did you mean QUORATE_NODE_WORKERS?"),
+        ("QUORATE_NODE_WORKER", "2", 2, "rename it to QUORATE_NODE_WORKERS,"),
+        ("QUORATE_BACKUP_URI", "s3://backups", 2, "rename it to QUORATE_BACKUP_URL,"),
+        ("QUORATE_backup_url", "s3://backups", 2, "rename it to QUORATE_BACKUP_URL,"),
+        ("QUORATE_NMAE", "n2", 2, "rename it to QUORATE_NAME,"),
         ("QUORATE_LIMITS_PERMITS", "2000", 0, "no effect: the file has limits.permits = 3000"),
     ] {
         let found = check(name, text);
         assert!(found.0 == code && found.1.contains(expected), "{found:?}");
     }
-    assert_eq!(check("QUORATE_WEB_PORT", "7403"), (0, "good\n".to_owned()));
+    for name in [
+        "QUORATE_PORT",
+        "QUORATE_PORT_7400_UDP_ADDR",
+        "QUORATE_SERVICE_HOST",
+        "QUORATE_WEB_PORT",
+        "QUORATE_NODE_PORT",
+        "QUORATE_HOME",
+        "QUORATE_BIN",
+    ] {
+        assert_eq!(check(name, "7403"), (0, "good\n".to_owned()), "{name}");
+    }
 }
 
 #[test]

@@ -131,9 +131,12 @@ impl NodeSettings {
         };
         settings.warnings = check(&settings)?;
         if flags.dir.is_none() && written.get("dir").and_then(|dir| dir.as_str()) == Some("") {
-            let warning = "dir is empty, so the node stores its data beside the configuration file; specify a \
-                 directory, or \".\" to keep this location";
-            settings.warnings.push(warning.to_owned());
+            return Err(ConfigError::Value {
+                key: "dir",
+                value: "\"\"".to_owned(),
+                limit: "must not be empty".to_owned(),
+                fix: "specify a directory, or \".\" for the directory of the configuration file",
+            });
         }
         Ok(settings)
     }
