@@ -15,6 +15,7 @@ use quorate::domain::limits::PRINCIPAL_DETACHED_SESSIONS_MAX;
 use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::outcome::Outcome;
 use quorate::domain::topic::specification::{Specification, TopicType};
+use quorate::gateway::GatewayLimits;
 use quorate::protocol::command::ClientCommand;
 use quorate::protocol::delivery::{Event, EventMessage, NewValue};
 use quorate::protocol::handshake::{Credentials, Hello, Resume, SessionlessRead, Verdict};
@@ -25,6 +26,20 @@ use quorate::protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION, kind};
 
 use crate::harness::{Counter, Node, PATIENCE, path, resume_of, soon};
 use crate::hostile::{Raw, command};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_forbids_anonymous_clients_overrides_the_rules() {
+    let limits = GatewayLimits { refuses_anonymous: true, ..GatewayLimits::default() };
+    let node = Node::start_with(limits).await;
+    soon(node.client().await.set_anonymous(true)).await.unwrap();
+    let anonymous = |mut config: ClientConfig| {
+        config.credentials = Credentials::Anonymous;
+        config
+    };
+    let refused = node.try_client(anonymous).await;
+    let Err(ConnectFailed::Refused { code, .. }) = refused else { panic!("{refused:?}") };
+    assert_eq!(code, ErrorCode::AnonymousRefused);
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_credentials_are_refused_by_name() {

@@ -15,6 +15,8 @@ pub struct GatewayLimits {
     pub mqtt: MqttSettings,
     /// The setting `client.rebalance`.
     pub rebalance: bool,
+    /// Whether `security.anonymous` is explicitly false, which overrides the cluster's rules on this node.
+    pub refuses_anonymous: bool,
     pub files: FilePlan,
     /// Handshakes under way, from the client's first message to the welcome; 1,024. No address has
     /// more than an eighth of those that are free.
@@ -54,6 +56,7 @@ impl Default for GatewayLimits {
             configured: LimitSettings::default(),
             mqtt: MqttSettings::default(),
             rebalance: true,
+            refuses_anonymous: false,
             files: FilePlan::UNLIMITED,
             handshakes_max: Limit::Logins.fixed(),
             handshake_timeout: Duration::from_secs(10),

@@ -165,6 +165,7 @@ pub(super) async fn build(
     let limits = GatewayLimits {
         mqtt: settings.mqtt.clone(),
         rebalance: settings.client.rebalance,
+        refuses_anonymous: settings.security.anonymous == Some(false),
         files: part_settings::file_plan(),
         ..settings.limits.into()
     };
@@ -361,20 +362,12 @@ async fn await_conditions(start_when: StartWhen, replication: &Replication) -> O
     None
 }
 
-/// Warns when the file's setting for anonymous clients differs from the cluster's configuration,
-/// which is in force: the file only sets it at the bootstrap.
+/// Warns when the file allows anonymous clients and the cluster's rules, which are in force, do not.
 fn warn_of_anonymous(written: Option<bool>, replication: &Replication) {
-    let in_force = replication.view().configuration().anonymous();
-    if written.is_some_and(|written| written != in_force) {
-        tracing::warn!(
-            event = event::SETTING_DOUBTFUL,
-            warning = format!(
-                "security.anonymous is used only when the cluster is formed; {in_force} is in \
-                 force, and `quorate admin anonymous {}` changes it",
-                !in_force
-            ),
-            "setting"
-        );
+    if written == Some(true) && !replication.view().configuration().anonymous() {
+        let warning = "security.anonymous = true is used only when the cluster is formed; run \
+             `quorate admin anonymous true` to allow anonymous clients";
+        tracing::warn!(event = event::SETTING_DOUBTFUL, warning, "setting");
     }
 }
 

@@ -139,6 +139,11 @@ impl Attempt<'_> {
         }
         let Some(password) = self.password else {
             return match self.rules.store.anonymous() {
+                AnonymousPolicy::Allow if self.context.limits.refuses_anonymous => {
+                    let text = "this node has the setting security.anonymous = false; give a principal and its password";
+                    let refusal = OpenRefused::new(ErrorCode::AnonymousRefused, text);
+                    Err(self.denial(Shown::Nothing, refusal, None).into())
+                }
                 AnonymousPolicy::Allow => Ok(Some(self.rules.known(""))),
                 AnonymousPolicy::Deny => Err(self.refuse(None).await),
                 AnonymousPolicy::Abstain => Ok(None),

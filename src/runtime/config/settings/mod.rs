@@ -144,11 +144,11 @@ settings! { written;
         #[see = "docs/mqtt/connect.md#ports-and-tls"]
         tls_listen: Option<SocketAddr> = None, shown "off";
         /// The oldest TLS version that `mqtt.tls_listen` and the web port accept: "1.2" or "1.3".
-        #[see = "docs/mqtt/tls.md"]
+        #[see = "docs/mqtt/connect.md#devices-with-tls-12"]
         tls_version_min: TlsVersion = TlsVersion::Tls12;
         /// The most plaintext bytes in a TLS record that `mqtt.tls_listen` sends, for devices with small buffers. The
         /// minimum is 512.
-        #[see = "docs/mqtt/tls.md"]
+        #[see = "docs/mqtt/connect.md#devices-with-tls-12"]
         tls_record_bytes: Option<u32> = None, shown "16384", from Some(512) => Some(16_384);
         /// The address at which clients reach this node's `mqtt.listen`. Other nodes redirect their clients to it when
         /// they stop.
@@ -159,8 +159,8 @@ settings! { written;
         /// The maximum Keep Alive of an MQTT 5 client. Zero means no limit.
         keep_alive_max: Duration = Duration::ZERO,
             from Duration::ZERO => Duration::from_secs(u16::MAX as u64);
-        /// Whether to acknowledge and drop any refused MQTT 3.1.1 message instead of closing the connection. MQTT 5
-        /// clients then receive Unspecified error instead of Not authorized.
+        /// Whether to acknowledge and drop a message that an MQTT 3.1.1 client may not publish, instead of closing the
+        /// connection. MQTT 5 clients then receive Unspecified error instead of Not authorized.
         hide_refusals: bool = false;
         /// How many unacknowledged QoS 1 and QoS 2 messages an MQTT 5 client may have. A client is disconnected if it
         /// exceeds the limit with QoS 2 messages. The limit is not enforced for QoS 1. The default is the protocol's
@@ -169,17 +169,17 @@ settings! { written;
         receive_maximum: u32 = 65_535, from 1 => u16::MAX as u32;
         /// How many messages per second the clients of one principal may publish on this node. Further messages are
         /// delayed.
-        #[see = "docs/secure/publish-rate.md"]
+        #[see = "docs/secure/limit-users.md#publish-rate"]
         publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
         /// How many retained messages per second this node sends to the new subscriptions of one principal. Further
         /// messages are delayed.
-        #[see = "docs/mqtt/limits.md#retained-message-rate"]
+        #[see = "docs/reference/limits.md#mqtt"]
         retained_rate_max: u32 = 100_000, from 128 => 100_000_000;
         /// How many topics the messages and wills of one principal may add to the cluster.
-        #[see = "docs/mqtt/limits.md#topic-quota"]
+        #[see = "docs/reference/limits.md#mqtt"]
         topics_max: u32 = 1_000_000, from 0 => u32::MAX;
         /// How many filters that start with a wildcard one principal may have across all its sessions.
-        #[see = "docs/mqtt/limits.md#wildcard-quota"]
+        #[see = "docs/reference/limits.md#mqtt"]
         leading_wildcards_max: u32 = 20_000, from 0 => u32::MAX;
         /// The longest time for which the session of a disconnected MQTT client is kept. If only
         /// `limits.session_reconnect_timeout_max` is set, that limit applies.
@@ -198,14 +198,14 @@ settings! { written;
         #[see = "docs/mqtt/sessions.md#queue-limits"]
         queued_bytes_max: u64 = 16 << 20, from 0 => 1 << 40;
         /// How many filters one client may have.
-        #[see = "docs/mqtt/limits.md#filter-quotas"]
+        #[see = "docs/reference/limits.md#mqtt"]
         filters_max: u32 = 20_000, from 0 => 65_536;
         /// How many shared subscriptions one principal may have across all its sessions.
-        #[see = "docs/mqtt/limits.md#filter-quotas"]
+        #[see = "docs/reference/limits.md#mqtt"]
         shared_subscriptions_max: u32 = 20_000, from 0 => 1_000_000;
         /// How many groups of a principal's shared subscriptions may match the same topic name. A group counts once for every
         /// 40 members.
-        #[see = "docs/mqtt/limits.md#filter-quotas"]
+        #[see = "docs/reference/limits.md#mqtt"]
         shared_overlap_max: u32 = 512, from 1 => 50_000;
         /// What to do with a non-retained message whose topic does not exist. The choices are to `pass` it to
         /// subscribers, to `create` the topic, or to `refuse` the message.
@@ -344,8 +344,9 @@ settings! { written;
         /// The file that contains the initial password of admin. It is used only when the cluster is bootstrapped.
         /// `quorate admin password` changes the password later.
         admin_password_file: Option<PathBuf> = None, shown "generated and printed once";
-        /// Whether clients without credentials may connect and read. This is used only when the cluster is
-        /// bootstrapped. `quorate admin anonymous` changes it later.
+        /// Whether clients without credentials may connect and read. The cluster adopts the value when it is
+        /// bootstrapped, and `quorate admin anonymous` changes it later. A node on which it is explicitly false never
+        /// admits clients by that permission.
         anonymous: Option<bool> = None, shown "false";
     }
 
@@ -355,12 +356,12 @@ settings! { written;
         connections: u32 = 20_000, from 1 => 1_000_000;
         /// The maximum number of commands in flight on the node. A command is in flight from when the node accepts it
         /// until the node answers.
-        #[see = "docs/secure/publish-rate.md#fairness-among-principals"]
+        #[see = "docs/secure/limit-users.md#fairness-among-principals"]
         permits: u32 = 16_384, from 1 => 1 << 20;
         /// The maximum number of commands in flight per session.
         session_in_flight: u32 = 1_024, from 1 => 1_024;
         /// How many writes per second the clients of one principal may send to this node, over all protocols.
-        #[see = "docs/secure/publish-rate.md"]
+        #[see = "docs/secure/limit-users.md#publish-rate"]
         publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
         /// How many events can be queued for a session before it counts as a slow client.
         #[see = "docs/guides/slow-clients.md"]
