@@ -34,6 +34,14 @@ pub enum NodeError {
         dir.display()
     )]
     OtherOwner { dir: PathBuf, path: PathBuf, owner: u32, user: u32 },
+    /// Confidential files are open to all users, and the node cannot change that.
+    #[error(
+        "all users of this machine can access {}, and the node cannot change its permissions; run \
+         `chown -R {user} {}` as root, or mount the file system with the mode 0700",
+        path.display(),
+        dir.display()
+    )]
+    Exposed { dir: PathBuf, path: PathBuf, user: u32 },
     /// A file of the node cannot be read or written.
     #[error("{} cannot be used", path.display())]
     File {
@@ -123,6 +131,7 @@ impl NodeError {
             Self::DirectoryInUse { .. }
             | Self::LinkToNowhere { .. }
             | Self::OtherOwner { .. }
+            | Self::Exposed { .. }
             | Self::File { .. }
             | Self::Workers(_)
             | Self::NoEntropy => ExitCode::FAILED,

@@ -31,11 +31,12 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 const WATCH_EVERY: Duration = Duration::from_millis(500);
 
 /// Prefixes of the names of a node's files.
-const OWN: [&str; 13] = [
+const OWN: [&str; 14] = [
     "committed",
     "former",
     "identity",
     "index",
+    "local",
     "lock",
     "log",
     "peers",
@@ -46,10 +47,15 @@ const OWN: [&str; 13] = [
     "snapshots",
     "tls",
 ];
+/// The prefixes of those files that hold values, password hashes or keys.
+const CONFIDENTIAL: [&str; 7] =
+    ["committed", "identity", "local", "log", "quarantine", "snapshots", "tls"];
 /// Permission bit of a folder shared by all users, such as `/tmp`.
 const STICKY: u32 = 0o1000;
 /// Permissions of everyone but the owner.
 const OTHERS: u32 = 0o077;
+/// Permissions of users who are neither the owner nor in the group.
+const EVERYONE: u32 = 0o007;
 
 const LOCK: &str = "lock";
 const PROCESS: &str = "pid";
@@ -123,9 +129,9 @@ impl LockedDirectory {
                 Err(TryLockError::Error(source)) => return Err(file_error(&path, source)),
             }
         }
-        if let Err(error) = tighten(dir) {
-            let dir = dir.display();
-            tracing::warn!(event = event::DIRECTORY_READABLE, %dir, %error, "other users can read the data directory");
+        let exposed = tighten(dir).and_then(|()| exposed_file(dir));
+        if let Some(path) = exposed.map_err(|source| file_error(dir, source))? {
+            return Err(NodeError::Exposed { dir: dir.to_owned(), path, user });
         }
         let directory = Self { dir: dir.to_owned(), lock: Arc::new(lock) };
         // Files of a killed process do not describe this one.
@@ -255,21 +261,39 @@ fn is_still_there(path: &Path, lock: &File) -> bool {
 }
 
 /// Removes all permissions on the directory, and on the node's files in it, except the owner's. An
-/// earlier version left them readable for everyone.
+/// earlier version left them readable for everyone. What cannot be changed is left to [`exposed_file`].
 fn tighten(dir: &Path) -> io::Result<()> {
     let found = std::fs::metadata(dir)?;
     // A shared folder: only the node's own files may be changed.
     let is_shared = found.mode() & STICKY != 0 || dir.canonicalize()?.parent().is_none();
     if !is_shared {
-        narrow(dir, &found)?;
+        let _of_another_owner = narrow(dir, &found);
     }
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        if OWN.iter().any(|own| entry.file_name().to_string_lossy().starts_with(own)) {
-            narrow_all(&entry.path())?;
-        }
+    for path in entries_named(dir, &OWN)? {
+        let _of_another_owner = narrow_all(&path);
     }
     Ok(())
+}
+
+/// A file or folder with values, password hashes or keys that every user of the machine can reach.
+fn exposed_file(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let is_open = |found: Metadata| !found.is_symlink() && found.mode() & EVERYONE != 0;
+    if !is_open(std::fs::metadata(dir)?) {
+        return Ok(None);
+    }
+    let mut paths = entries_named(dir, &CONFIDENTIAL)?.into_iter();
+    Ok(paths.find(|path| std::fs::symlink_metadata(path).is_ok_and(is_open)))
+}
+
+fn entries_named(dir: &Path, prefixes: &[&str]) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        if prefixes.iter().any(|it| entry.file_name().to_string_lossy().starts_with(it)) {
+            paths.push(entry.path());
+        }
+    }
+    Ok(paths)
 }
 
 /// A file, or a folder with its content. Links are not changed.
@@ -366,6 +390,7 @@ mod tests {
         {
             set(name, given);
         }
+        assert_eq!(exposed_file(&dir).unwrap(), Some(dir.join("log")));
         let _held = LockedDirectory::take(&dir, Clock::system()).await.unwrap();
         let names = ["", "log", "log/1.seg", "lock", "node.toml"];
         assert_eq!(names.map(mode), [0o700, 0o700, 0o600, 0o600, 0o644]);

@@ -72,10 +72,6 @@ events! {
         code or name of the suppressed lines, and `left_out` gives their number. To see what happened, read the \
         earlier lines with that code or name."]
     LOG_LINES_LEFT_OUT = "Q-024";
-    /// Other users can read the data directory, and its permissions could not be changed.
-    #[remedy = "Make the node's user the owner of the data directory, and set its mode to 0700. The directory contains \
-        topic values and password hashes."]
-    DIRECTORY_READABLE = "Q-025";
     /// The node received SIGHUP and is checking its certificate files.
     #[remedy = "Nothing. SIGHUP does not reload other settings, which are read only at startup."]
     HANGUP = "Q-026";
@@ -415,7 +411,7 @@ events! {
     MQTT_NOT_QUEUED = "Q-413";
     /// A TLS handshake on the MQTT port or the web port has failed.
     #[remedy = "The field `remote` is the client's address, and `reason` names the likely cause. See [Devices with TLS \
-        1.2](docs/mqtt/tls.md)."]
+        1.2](docs/mqtt/connect.md#devices-with-tls-12)."]
     TLS_HANDSHAKE_FAILED = "Q-415";
     /// A WebSocket handshake was refused.
     #[remedy = "The field `remote` is the client's address, `status` is the HTTP status of the answer, and `reason` \
