@@ -10,7 +10,7 @@ use futures::future::join_all;
 use tokio::sync::Semaphore;
 
 use super::PATIENCE;
-use super::copier::{Copier, IGNORED_MAX, StartOver, Step, Taken};
+use super::copier::{Copier, IGNORED_MAX, SKIPPED, StartOver, Step, Taken};
 use super::credentials;
 use crate::files::with_causes;
 use quorate_client::{
@@ -155,6 +155,17 @@ impl RemoteLink {
         links.set(&self.definition.name, Link { state, since_ms, error });
     }
 
+    /// Shows the topics that a connected link does not copy as its error, for as long as there are any.
+    fn note_skipped(&self, copier: &Copier) {
+        let link = self.replication.remote_links().get(&self.definition.name);
+        let Some(link) = link.filter(|link| link.state == LinkState::Connected) else { return };
+        match copier.skipped() {
+            Some(text) => self.note(link.state, Some(Trouble::Lasting(text).text())),
+            None if link.error.starts_with(SKIPPED) => self.note(link.state, Some(String::new())),
+            None => {}
+        }
+    }
+
     /// The remote server as it is in the state of this node.
     fn remote(&self) -> Result<Remote, Trouble> {
         let view = self.replication.view();
@@ -275,6 +286,7 @@ impl RemoteLink {
         let mut copier = Copier::new(branch, client.lineage(), remote.position);
         let mut incomplete = None;
         loop {
+            self.note_skipped(&copier);
             let event = tokio::select! {
                 event = events.next() => event,
                 Ok(()) = states.changed() => {

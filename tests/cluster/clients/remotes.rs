@@ -588,3 +588,31 @@ async fn a_link_at_the_state_limit_recovers_when_its_source_has_shrunk() {
     until("it follows again", || sizes() == [Some(700_000), Some(20), Some(10), None]).await;
     links.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_reports_the_topics_that_it_does_not_copy() {
+    let (mut source, mut target) = (TestCluster::new(1, &["n1"]), TestCluster::new(1, &["n1"]));
+    source.start_all().await;
+    target.start_all().await;
+    let (there, here) = (Gateways::open(&source), Gateways::open(&target));
+    give_credentials(&target, &there);
+    let writer = there.client(&["n1"]).await;
+    for at in ["a/gold", "a/prices/gold"] {
+        add(&writer, at).await;
+        soon(writer.set(at, Value::Int64(1))).await.unwrap();
+    }
+    let mut links = Links::start(&target);
+    let admin = here.client(&["n1"]).await;
+    let definition = RemoteServer { branch: "prices".to_owned(), ..remote(&there) };
+    assert_eq!(soon(admin.put_remote(definition)).await, Ok(true));
+    let node = target.node("n1");
+    let error = || node.remote_links().get("source").map(|link| link.error).unwrap_or_default();
+    until("the link copies", || number(node, "prices/a/gold") == Some(1)).await;
+    until("the link reports", || error().contains("a/prices/gold")).await;
+    let link = soon(admin.remotes()).await.unwrap().remove(0).link.unwrap();
+    assert_eq!(link.state, RemoteLinkState::Connected);
+    assert_eq!(link.error, "topics not copied: 1; a/prices/gold contains the link's branch");
+    assert_eq!(soon(writer.remove(">a/prices/gold")).await, Ok(1));
+    until("the report ends", || error().is_empty()).await;
+    links.stop_all().await;
+}

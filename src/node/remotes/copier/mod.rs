@@ -19,7 +19,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -48,6 +48,11 @@ pub(super) const IGNORED_MAX: usize = REMOTE_TOPICS_MAX;
 /// Entries of the other cluster's log without a change of its topics here, after which the position is recorded anyway:
 /// the other cluster keeps its log for a limited time only.
 const QUIET_ENTRIES_MAX: u64 = 10_000;
+
+/// How the report of the topics that are not copied begins.
+pub(super) const SKIPPED: &str = "topics not copied: ";
+/// The most topics that the report names.
+const SKIPPED_NAMED_MAX: usize = 3;
 
 /// What an event asks of the link.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +119,7 @@ pub(super) struct Copier {
     /// The copies of the topics that were named, until all have been.
     named: BTreeSet<TopicPath>,
     /// Topics there that are not copied.
-    ignored: BTreeSet<TopicId>,
+    ignored: BTreeMap<TopicId, Arc<Topic>>,
     missing: Missing,
     last: Option<Named>,
     steps: Steps,
@@ -139,7 +144,7 @@ impl Copier {
             position,
             is_behind: false,
             named: BTreeSet::new(),
-            ignored: BTreeSet::new(),
+            ignored: BTreeMap::new(),
             missing: Missing::since(position),
             last: None,
             steps: Steps::default(),
@@ -154,6 +159,25 @@ impl Copier {
     /// Whether more than `limit` topics are not copied.
     pub(super) fn ignores_more_than(&self, limit: usize) -> bool {
         self.ignored.len().max(self.missing.len()) > limit
+    }
+
+    /// The number of selected topics that are not copied, and the first of them with their reasons; none if all are copied.
+    pub(super) fn skipped(&self) -> Option<String> {
+        let explained = |topic: &Arc<Topic>| {
+            let reason = if topic.id.is_local() {
+                "is not replicated"
+            } else if self.contains_branch(&topic.path) {
+                "contains the link's branch"
+            } else if topic.topic_type.is_none() {
+                "has an unknown type"
+            } else {
+                "is too long"
+            };
+            format!("{} {reason}", topic.path)
+        };
+        let first: Vec<_> = self.ignored.values().take(SKIPPED_NAMED_MAX).map(explained).collect();
+        let count = self.ignored.len();
+        (count > 0).then(|| format!("{SKIPPED}{count}; {}", first.join("; ")))
     }
 
     /// The steps so far.
@@ -250,13 +274,13 @@ impl Copier {
     fn ignore(&mut self, event: &Event) {
         match event {
             Event::Subscribed { topic, .. } => {
-                self.ignored.insert(topic.id);
+                self.ignored.insert(topic.id, Arc::clone(topic));
             }
             Event::Unsubscribed { topic, .. } => {
                 self.ignored.remove(&topic.id);
             }
             // Another node serves the session.
-            Event::Reset { .. } => self.ignored.retain(|topic| !topic.is_local()),
+            Event::Reset { .. } => self.ignored.retain(|topic, _| !topic.is_local()),
             _ => {}
         }
     }
@@ -277,7 +301,7 @@ impl Copier {
     fn name(&mut self, position: Position, topic: &Arc<Topic>, topics: &TopicTree) {
         let (Some(path), Some(specification)) = (self.path_of(topic), specification_of(topic))
         else {
-            self.ignored.insert(topic.id);
+            self.ignored.insert(topic.id, Arc::clone(topic));
             return;
         };
         if self.phase != Phase::Live {
@@ -339,18 +363,22 @@ impl Copier {
         Taken::Done
     }
 
-    /// The path of a topic's copy. None if it would be too long, or if the topic's own path contains the branch: then it is
-    /// a copy of what is here, and clusters that copy each other would make copies of copies without end.
+    /// The path of a topic's copy. None if it would be too long, or if the topic's own path contains the branch.
     fn path_of(&self, topic: &Topic) -> Option<TopicPath> {
-        let (path, branch) = (topic.path.as_str(), self.branch.as_str());
-        let mut ends = successors(Some(path), |end| end.split_once('/').map(|(_, end)| end));
-        let contains_branch = ends.any(|end| {
-            end.strip_prefix(branch).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        });
-        if contains_branch {
+        if self.contains_branch(&topic.path) {
             return None;
         }
-        TopicPath::parse(&format!("{branch}/{path}")).ok()
+        TopicPath::parse(&format!("{}/{}", self.branch.as_str(), topic.path.as_str())).ok()
+    }
+
+    /// Such a topic may be a copy of what is here, and clusters that copy each other would make copies of copies without end.
+    fn contains_branch(&self, path: &TopicPath) -> bool {
+        let branch = self.branch.as_str();
+        let mut ends =
+            successors(Some(path.as_str()), |end| end.split_once('/').map(|(_, end)| end));
+        ends.any(|end| {
+            end.strip_prefix(branch).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        })
     }
 
     /// Adds changes, which are applied in one step. `at`: with them, everything up to this position is copied.
