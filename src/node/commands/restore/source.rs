@@ -143,9 +143,7 @@ fn point(text: &str) -> Result<Point, String> {
         Ok(Position { index, .. }) => {
             let (entry, clock) = (index.entry(), text.replace('.', ":"));
             if Moment::parse(&clock, Clock::system().wall_ms()).is_some() {
-                output::note(format!(
-                    "warning: {text} is read as entry {entry}; for a time, write {clock}"
-                ));
+                return Err(format!("write {clock} for the time, or {entry} for the log entry"));
             }
             Ok(Point::Entry(entry))
         }
