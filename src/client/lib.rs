@@ -143,6 +143,9 @@ pub use quorate_protocol::read::security::{
     SecurityRevision, SecurityRules,
 };
 pub use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use quorate_protocol::read::series_export::SeriesExport;
 pub use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
 pub use quorate_protocol::read::snapshots::{
     BackupSummary, MemberSnapshot, SnapshotFailure, SnapshotSummary,

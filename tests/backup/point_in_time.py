@@ -163,7 +163,16 @@ class Check(Tally):
         run("topics", "load", "-", stdin="".join(f'{{"topic":"shop/many/{n}","value":{n}.50}}\n' for n in range(1_100)))
         run("topics", "set", "shop/image", "AAH/", "--add", "binary")
         run("topics", "add", "shop/empty", "int64", "--property", "PRIORITY=high")
-        run("topics", "add", "shop/prices", "double", "--property", "TIME_SERIES=true")
+        run(
+            "topics",
+            "add",
+            "shop/prices",
+            "double",
+            "--property",
+            "TIME_SERIES=true",
+            "--property",
+            "TIME_SERIES_RETAINED_RANGE=limit 10",
+        )
         times = [f"2020-01-0{day}T00:00:00Z" for day in (1, 2)]
         for at in times:
             run("topics", "append", "shop/prices", "1.5", "--at", at)
@@ -172,9 +181,9 @@ class Check(Tally):
 
         def branch() -> list[Json]:
             topics = read("topics", "list", "?shop//", "--values")
-            return [[topic.get(key) for key in ("topic", "type", "properties", "value")] for topic in topics]
+            return [[topic.get(key) for key in ("topic", "type", "properties", "time", "value")] for topic in topics]
 
-        wait("the view has its topic", lambda: len(branch()) == 1_104)
+        wait("the view has its topic", lambda: len(branch()) == 1_106)
         before = branch()
         run("topics", "remove", "?shop//")
         self.await_upload()
@@ -182,7 +191,7 @@ class Check(Tally):
         self.equal("the removal", ("admin", 1_103), (removal["principal"], removal["topics"]))
         selection = ["?shop//", "--before", removal["position"], "--json"]
         lines = run("state", self.store.url, *selection)
-        self.equal("the store and a node's log agree", True, lines == run("state", "n1", *selection, "--events"))
+        self.equal("the store and a node's log agree", True, lines == run("state", "n1", *selection))
         run("topics", "load", "-", stdin=lines)
         wait("the branch is as before", lambda: branch() == before)
         events = [(event["time"], event["value"]["number"]) for event in read("topics", "series", "shop/prices")]

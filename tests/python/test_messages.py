@@ -31,7 +31,12 @@ class Messages(RelayCase):
             self.assertEqual((await anext(updates)).events, [])
             for value in range(2):
                 await self.admin.publish("posed", "forged", headers=forged)
-                await self.admin.set("posed", value, add=True, properties={"TIME_SERIES": "true"})
+                await self.admin.set(
+                    "posed",
+                    value,
+                    add=True,
+                    properties={"TIME_SERIES": "true", "TIME_SERIES_RETAINED_RANGE": "limit 100"},
+                )
                 self.assertEqual([event.value for event in (await anext(updates)).events], [value])
 
     async def test_a_repeat_does_not_add_a_removed_topic_again(self) -> None:
@@ -49,7 +54,7 @@ class Messages(RelayCase):
                 await client.publish("keyed", 5, idempotency_key="publish"),
             ]
 
-        await self.admin.add("keyed", properties={"TIME_SERIES": "true"})
+        await self.admin.add("keyed", properties={"TIME_SERIES": "true", "TIME_SERIES_RETAINED_RANGE": "limit 100"})
         async with self.cluster.connect(self.cluster.urls[1]) as other:
             self.assertEqual(await write(self.admin), await write(other))
             page = await other.series("keyed", edits=True, read="linearizable")

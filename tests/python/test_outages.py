@@ -39,7 +39,7 @@ class Outages(RelayCase):
     async def test_handlers_and_streams_continue_and_locks_are_reported_lost(self) -> None:
         self.enterContext(self.assertLogs("quorate", "WARNING"))
         client = await self.connect()
-        await client.add("room", properties={"TIME_SERIES": "true"})
+        await client.add("room", properties={"TIME_SERIES": "true", "TIME_SERIES_RETAINED_RANGE": "limit 100"})
         requests = await self.enterAsyncContext(client.handle("echo"))
         events = await self.enterAsyncContext(client.subscribe("room"))
         room = await self.enterAsyncContext(client.follow("room"))
@@ -100,7 +100,7 @@ class Outages(RelayCase):
             self.enterContext(patch.object(credentials, "RENEWAL_SHARE", 0.75 if by_outage else 0))
             user[0] = "admin"
             client = await self.connect(principal=None, token=lambda: tokens[user[0]])
-            await client.add("signed", properties={"TIME_SERIES": "true"})
+            await client.add("signed", properties={"TIME_SERIES": "true", "TIME_SERIES_RETAINED_RANGE": "limit 100"})
             user[0] = "bob"
             if by_outage:
                 await self.expire()

@@ -206,7 +206,11 @@ async fn every_operation_needs_its_permission_and_no_other() {
     let node = Node::start().await;
     let admin = node.client().await;
     admin.add_topic("t/a", TopicType::Int64).await.unwrap();
-    let series = Specification::new(TopicType::Int64, [("TIME_SERIES", "true")]).unwrap();
+    let series = Specification::new(
+        TopicType::Int64,
+        [("TIME_SERIES", "true"), ("TIME_SERIES_RETAINED_RANGE", "limit 10")],
+    )
+    .unwrap();
     admin.add_topic("t/s", series).await.unwrap();
     admin.set("t/s", 1).await.unwrap();
     apply(&admin, "set roles for named sessions []\nadd principal \"ann\" \"secret\" [\"R\"]")

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 
 use super::ReadOptions;
 use super::findings::Subject;
+use super::line::LineProblem;
 use quorate_domain::id::Position;
 use quorate_domain::topic::json::topic_line::REPORTED;
 
@@ -53,7 +54,7 @@ impl Origin {
         match self {
             Self::List | Self::History(_) => &REPORTED,
             Self::Watch => &["position", "index", "ordinal"],
-            Self::Series => &["event", "author"],
+            Self::Series => &["event", "author", "text"],
             Self::Program | Self::Typed | Self::Failure => &[],
         }
     }
@@ -86,13 +87,18 @@ impl<'a> Fields<'a> {
     pub(super) fn origin(&self, options: &ReadOptions) -> Origin {
         let position = |name| self.text(name)?.parse::<Position>().ok();
         let has_place = position("version").or_else(|| position("index")).is_some();
-        let is_listed = self.has(&["type"]) && (has_place || self.has(&["id", "properties"]));
         let (has_topic, has_path) = (self.has(&["topic"]), self.has(&["path"]));
+        // A topic without a value has no position.
+        let is_marked = has_path && !has_topic && (self.has(&["events"]) || self.has(&["derived"]));
+        let is_listed =
+            self.has(&["type"]) && (has_place || is_marked || self.has(&["id", "properties"]));
         match position("position") {
             Some(_) if self.has(&["ordinal", "kind"]) => Origin::Watch,
             Some(position) if self.has(&["time", "type"]) => Origin::History(position),
             _ if !has_topic && !has_path && self.has(&["error"]) => Origin::Failure,
-            _ if has_topic && self.has(&["event", "author", "time"]) => Origin::Series,
+            _ if (has_topic || has_path) && self.has(&["event", "author", "time"]) => {
+                Origin::Series
+            }
             _ if is_listed => Origin::List,
             _ if options.is_typed || has_path && !has_topic => Origin::Typed,
             _ => Origin::Program,
@@ -100,35 +106,36 @@ impl<'a> Fields<'a> {
     }
 
     /// Records every field that has no effect. `is_void` selects fields that lines of this origin use, but not this line.
+    ///
+    /// # Errors
+    /// [`LineProblem`] if the field may have been meant to change what is stored.
     pub(super) fn report_unused(
         &self,
         origin: Origin,
         is_void: impl Fn(&str) -> bool,
         line: u64,
         options: &ReadOptions,
-    ) {
+    ) -> Result<(), LineProblem> {
         let mut used = Vec::new();
         for (name, _) in &self.0 {
             let name: &str = name;
-            let subject = if origin.uses(name) && !is_void(name) {
-                if !used.contains(&name) {
-                    used.push(name);
-                    continue;
+            if origin.uses(name) && !is_void(name) {
+                if used.contains(&name) {
+                    return Err(LineProblem::Repeated { field: name.to_owned() });
                 }
-                Subject::RepeatedField
+                used.push(name);
             } else if options.ignored.iter().any(|ignored| ignored == name) {
-                continue;
+                // The user expects this field.
             } else if let Some(field) = origin.metadata().iter().find(|field| **field == name) {
                 options.findings.add_metadata(field);
-                continue;
             } else if origin == Origin::Program && matches!(name, "type" | "properties" | "headers")
             {
-                Subject::TypeField
+                return Err(LineProblem::Untyped { field: name.to_owned() });
             } else {
-                Subject::Field
-            };
-            options.findings.add(subject(name.to_owned()), line, "");
+                options.findings.add(Subject::Field(name.to_owned()), line, "");
+            }
         }
+        Ok(())
     }
 }
 

@@ -19,16 +19,8 @@ const FIELDS_MAX: usize = 32;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Field(String),
-    /// `type`, `properties` or `headers` in a plain line.
-    TypeField(String),
-    RepeatedField(String),
     FurtherFields,
-    /// Strings in this column of numbers.
-    Numbers(String),
-    /// Strings in this column of booleans.
-    Booleans(String),
     IndexColumn,
-    MergedRows,
     Removal,
     NotRemoved,
     /// A watcher's event after which it may have missed changes.
@@ -41,9 +33,6 @@ pub(super) enum Subject {
     EarlierEvent,
     PrependedEvent,
     EventWithoutRoom,
-    /// A removal policy with a selector.
-    Policy,
-    SkippedPolicy,
     /// A removal policy that waits for the loader's session.
     SessionPolicy,
 }
@@ -57,43 +46,13 @@ impl Subject {
                 &format!("the field {name:?} was ignored"),
                 &format!("move it into the value, or pass --ignore-field '{name}'"),
             ),
-            Self::TypeField(name) => (
-                "ignored_field",
-                &format!("the field {name:?} was ignored"),
-                &format!("to apply it, pass --typed; otherwise pass --ignore-field {name}"),
-            ),
-            Self::RepeatedField(name) => (
-                "repeated_field",
-                &format!("the field {name:?} is repeated"),
-                "all but its last occurrence in a line were ignored",
-            ),
             Self::FurtherFields => {
                 ("ignored_field", "further fields were ignored", "move them into the value")
             }
-            Self::Numbers(name) => (
-                "text_cells",
-                &format!("cells of the column {name:?} were kept as text"),
-                &format!(
-                    "choose a type with --column '{name}=number' or --column '{name}=string'; \
-                     numbers with separators also need --decimal"
-                ),
-            ),
-            Self::Booleans(name) => (
-                "text_cells",
-                &format!("cells of the column {name:?} were kept as text"),
-                &format!(
-                    "choose a type with --column '{name}=boolean' or --column '{name}=string'"
-                ),
-            ),
             Self::IndexColumn => (
                 "unnamed_column",
                 "the unnamed first column was loaded as \"index\"",
                 "to omit it, pass --ignore-field index, or index=False to pandas",
-            ),
-            Self::MergedRows => (
-                "merged_rows",
-                "quotes joined lines that look like separate rows",
-                "if the quotes are part of the text, pass --no-quotes",
             ),
             Self::Removal => {
                 ("skipped_removal", "removals were skipped", "to apply them, pass --removals")
@@ -131,16 +90,6 @@ impl Subject {
                 "topics exist with a different type or different properties",
                 "to change these, remove the topics first",
             ),
-            Self::Policy => (
-                "removal_policy",
-                "policies that remove other topics were loaded with your roles",
-                "check them now: they can remove any topic that you may remove",
-            ),
-            Self::SkippedPolicy => (
-                "skipped_policy",
-                "topics whose policy removes other topics were skipped",
-                "the policies would act with your roles; to load them anyway, pass --trust-policies",
-            ),
             Self::SessionPolicy => (
                 "session_policy",
                 "topics have the removal condition `this session closes`",
@@ -165,14 +114,10 @@ impl Subject {
         (kind, what.to_owned(), advice.to_owned())
     }
 
-    /// The field or column, if the subject is one.
+    /// The field, if the subject is one.
     fn name(&self) -> Option<&str> {
         match self {
-            Self::Field(name)
-            | Self::TypeField(name)
-            | Self::RepeatedField(name)
-            | Self::Numbers(name)
-            | Self::Booleans(name) => Some(name),
+            Self::Field(name) => Some(name),
             _ => None,
         }
     }
@@ -194,43 +139,6 @@ impl Occurrences {
     }
 }
 
-/// What a cell has become in a column whose type was not specified.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Inferred {
-    Number,
-    /// A string such as `007` or `12%`.
-    LikeNumber,
-    /// A string such as `True`.
-    LikeBoolean,
-    /// A string such as `NA`, which says nothing about its column.
-    LikeNull,
-    Text,
-}
-
-/// The cells of one column so far.
-#[derive(Debug, Default)]
-struct Census {
-    has_numbers: bool,
-    like_numbers: u64,
-    like_booleans: u64,
-    texts: u64,
-    strings: Occurrences,
-}
-
-impl Census {
-    fn warning(&self, column: &str) -> Option<Warning> {
-        let prevail = |cells: u64| cells > 0 && cells >= self.texts;
-        let subject = if self.has_numbers && self.strings.count > 0 || prevail(self.like_numbers) {
-            Subject::Numbers(column.to_owned())
-        } else if prevail(self.like_booleans) {
-            Subject::Booleans(column.to_owned())
-        } else {
-            return None;
-        };
-        Some(Warning { subject, occurrences: self.strings.clone() })
-    }
-}
-
 /// The findings of one load. Clones share them, because the input is read on a separate thread.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Findings(Arc<Mutex<Counts>>);
@@ -238,7 +146,6 @@ pub(crate) struct Findings(Arc<Mutex<Counts>>);
 #[derive(Debug, Default)]
 struct Counts {
     subjects: BTreeMap<Subject, Occurrences>,
-    columns: BTreeMap<String, Census>,
     metadata: BTreeSet<&'static str>,
 }
 
@@ -252,29 +159,6 @@ impl Findings {
                 subjects.entry(Subject::FurtherFields).or_default().add(line, &name);
             }
             subject => subjects.entry(subject).or_default().add(line, text),
-        }
-    }
-
-    pub(super) fn has(&self, subject: &Subject) -> bool {
-        self.counts().subjects.contains_key(subject)
-    }
-
-    /// Counts a cell whose type was inferred.
-    pub(super) fn add_cell(&self, column: &str, inferred: Inferred, line: u64, cell: &str) {
-        let columns = &mut self.counts().columns;
-        let census = match columns.get_mut(column) {
-            Some(census) => census,
-            None => columns.entry(column.to_owned()).or_default(),
-        };
-        match inferred {
-            Inferred::Number => census.has_numbers = true,
-            Inferred::LikeNumber => census.like_numbers += 1,
-            Inferred::LikeBoolean => census.like_booleans += 1,
-            Inferred::LikeNull => {}
-            Inferred::Text => census.texts += 1,
-        }
-        if inferred != Inferred::Number {
-            census.strings.add(line, cell);
         }
     }
 
@@ -294,8 +178,7 @@ impl Findings {
             subject: subject.clone(),
             occurrences: occurrences.clone(),
         });
-        let columns = counts.columns.iter().filter_map(|(column, census)| census.warning(column));
-        subjects.chain(columns).collect()
+        subjects.collect()
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {

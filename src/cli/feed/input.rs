@@ -29,7 +29,7 @@ pub(crate) enum Refused {
     /// A directory, perhaps of a node.
     #[error(
         "{name} is a directory. To load the topics from a node's data directory, run: quorate state {name} \
-         --json | quorate topics load - --skip-policies"
+         --json | quorate topics load -"
     )]
     Directory {
         /// Which.
@@ -38,7 +38,7 @@ pub(crate) enum Refused {
     /// A file of `quorate backup`.
     #[error(
         "{name} is a backup of a whole cluster. `quorate restore {name} DIR --name n1` creates a node from \
-         it, and `quorate state {name} --json | quorate topics load - --skip-policies` loads its topics"
+         it, and `quorate state {name} --json | quorate topics load -` loads its topics"
     )]
     Backup {
         /// Which input.

@@ -8,14 +8,13 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::ReadOptions;
 use super::fields::{Fields, Origin};
 use super::findings::{Findings, Subject};
 use quorate_domain::id::Position;
 use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::json::export::Mark;
 use quorate_domain::topic::json::topic_line::{TopicLine, TopicLineError};
 use quorate_domain::topic::path::{PathError, TopicPath};
 use quorate_domain::topic::specification::{Specification, SpecificationError, TopicType};
@@ -94,14 +93,21 @@ pub(crate) enum LineProblem {
         /// Its error.
         detail: String,
     },
-    /// An edit refers to a sequence number, and loaded events get new ones.
+    /// Nothing says which occurrence is meant.
+    #[error("the field {field:?} occurs twice; delete one of them")]
+    Repeated {
+        /// Its name.
+        field: String,
+    },
+    /// `type`, `properties` or `headers` in a plain line.
     #[error(
-        "this time series event is an edit; apply it with `quorate topics edit PATH EVENT VALUE`"
+        "the field {field:?} may describe the topic, or may be other data: to apply it, pass --typed; otherwise pass \
+         --ignore-field {field}"
     )]
-    Edit,
-    /// The time of an event.
-    #[error("the time of a time series event must be a string such as \"2026-12-31T18:00:00Z\"")]
-    Time,
+    Untyped {
+        /// Its name.
+        field: String,
+    },
 }
 
 impl From<TopicLineError> for LineProblem {
@@ -138,22 +144,25 @@ pub(super) fn read(
     let export = || of_export(text, line, findings);
     let update = match origin {
         Origin::Program => of_program(text, line)?,
-        Origin::List if fields.json("derived") == Some("true") => {
-            findings.add(Subject::Derived, line, export()?.topic.as_str());
-            return Ok(None);
-        }
-        // Its value is the last of the events that follow.
-        Origin::List if fields.has(&["events"]) => Update { change: Change::Add, ..export()? },
+        Origin::List => match TopicLine::read(text)?.mark()? {
+            Mark::Derived => {
+                findings.add(Subject::Derived, line, export()?.topic.as_str());
+                return Ok(None);
+            }
+            // Its value is the last of the events that follow.
+            Mark::Events(1..) => Update { change: Change::Add, ..export()? },
+            _ => export()?,
+        },
         // A plain line gets the loader's default properties, also with `--typed`.
         Origin::Typed if fields.has(&["topic"]) && !fields.has(&["properties"]) => {
             Update { specification: None, ..export()? }
         }
-        Origin::Typed | Origin::List | Origin::History(_) => export()?,
+        Origin::Typed | Origin::History(_) => export()?,
         Origin::Watch => match of_watcher(text, &fields, line, options)? {
             Some(update) => update,
             None => return Ok(None),
         },
-        Origin::Series => as_event(export()?, &fields)?,
+        Origin::Series => as_event(export()?, text)?,
         Origin::Failure => {
             let detail = fields.json("error").unwrap_or_default().to_owned();
             return Err(LineProblem::Failed { detail });
@@ -167,7 +176,7 @@ pub(super) fn read(
         "headers" => !update.headers.is_empty() && !matches!(update.change, Change::Set(_)),
         _ => false,
     };
-    fields.report_unused(origin, is_void, line, options);
+    fields.report_unused(origin, is_void, line, options)?;
     let position = if let Origin::History(position) = origin { Some(position) } else { None };
     Ok(Some((update, position)))
 }
@@ -203,13 +212,8 @@ fn of_watcher(
 }
 
 /// An update as an event of a time series, at the time in its line.
-fn as_event(update: Update, fields: &Fields<'_>) -> Result<Update, LineProblem> {
-    if fields.has(&["edits"]) {
-        return Err(LineProblem::Edit);
-    }
-    let time = fields.text("time").and_then(|time| OffsetDateTime::parse(&time, &Rfc3339).ok());
-    let time_ns = time.ok_or(LineProblem::Time)?.unix_timestamp_nanos();
-    let time_ms = u64::try_from(time_ns / 1_000_000).map_err(|_| LineProblem::Time)?;
+fn as_event(update: Update, text: &[u8]) -> Result<Update, LineProblem> {
+    let time_ms = TopicLine::read(text)?.event_time_ms()?.ok_or(TopicLineError::Time)?;
     let Change::Set(value) = update.change else { return Err(LineProblem::NoValues) };
     Ok(Update { change: Change::Append { value, time_ms }, ..update })
 }
@@ -261,8 +265,10 @@ mod tests {
 
     /// An update in one line: topic, type, properties, headers, value.
     fn shown(text: &str) -> Result<String, String> {
-        let Some((update, position)) = read(text.as_bytes(), 1, &ReadOptions::default())
-            .map_err(|problem| problem.to_string())?
+        let ignored = ["type", "properties", "headers"].map(str::to_owned).into();
+        let Some((update, position)) =
+            read(text.as_bytes(), 1, &ReadOptions { ignored, ..ReadOptions::default() })
+                .map_err(|problem| problem.to_string())?
         else {
             return Ok("nothing".to_owned());
         };
@@ -343,10 +349,9 @@ mod tests {
     fn no_field_is_ignored_silently() {
         for (text, is_typed, expected) in [
             (r#"{"topic":"a","value":1}"#, false, ""),
-            (r#"{"topic":"a","value":1,"at":2,"quiet":3,"type":"int64"}"#, false, "at type"),
+            (r#"{"topic":"a","value":1,"at":2,"quiet":3}"#, false, "at"),
             (r#"{"topic":"a","value":1,"path":"b","type":"int64"}"#, true, "path"),
             (r#"{"path":"a","value":1,"time":5,"encoding":"base64"}"#, false, "encoding time"),
-            (r#"{"path":"a","value":1,"value":2}"#, false, "value"),
             (r#"{"path":"a","type":"json","headers":{"a":"b"}}"#, false, "headers"),
             (r#"{"path":"a","type":"json","version":"7.0","value":1,"ttl":5}"#, false, "ttl"),
         ] {
@@ -390,6 +395,11 @@ mod tests {
     fn what_is_wrong_with_a_line_is_named() {
         for (text, expected) in [
             ("nonsense", "expected ident at column 2; a line is"),
+            (r#"{"path":"a","value":1,"value":2}"#, "\"value\" occurs twice"),
+            (
+                r#"{"path":"a","type":"json","value":1,"version":"7.0","events":false}"#,
+                "lacks the events",
+            ),
             (r#"{"topic":"a"}"#, "missing field `value`"),
             (r#"{"topic":"a//b","value":1}"#, "empty segment"),
             (r#"["a",{"x":1}]"#, "not an object"),

@@ -22,6 +22,9 @@ const LINE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A JSON document is read as a whole up to this size.
 const DOCUMENT_BYTES_MAX: usize = 1 << 30;
 
+/// A table in a pipe is held in memory up to this size, because it has to be read twice.
+const PIPED_TABLE_BYTES_MAX: usize = 256 << 20;
+
 /// Why reading an input failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
@@ -52,6 +55,15 @@ pub(crate) enum InputError {
          list with the header `Accept: application/x-ndjson`"
     )]
     Page {
+        /// Which input.
+        name: String,
+    },
+    /// A table that can be neither read again nor held.
+    #[error(
+        "{name} is a table of more than 256 MiB that can be read only once, so its column types cannot be decided; save \
+         it to a file, or pass --text and give the other columns their types with --column"
+    )]
+    PipedTable {
         /// Which input.
         name: String,
     },
@@ -110,13 +122,32 @@ impl Updates {
     /// Opens a file; `-` is standard input. What is read of it moves `progress`.
     ///
     /// # Errors
-    /// [`InputError`] when it cannot be opened, or is no text.
+    /// [`InputError`] when it cannot be opened or is no text, and for any fault of a table that can be read in advance.
     pub(crate) fn open(
         path: &Path,
         options: ReadOptions,
         progress: &ProgressBar,
     ) -> Result<Self, InputError> {
-        Self::of(Input::open(path, options.encoding, progress)?, options)
+        let open = |progress: &ProgressBar| Input::open(path, options.encoding, progress);
+        let Input { name, text } = open(progress)?;
+        let Some(table) = &options.table else { return Ok(Self::of_lines(name, text, options)) };
+        let is_file = path != Path::new("-") && !path.starts_with("/dev") && path.is_file();
+        let table = if is_file {
+            Table::surveyed(open(&ProgressBar::hidden())?.text, text, table, &options)
+        } else if table.is_text {
+            // Every column has its type, so rows are loaded as they arrive.
+            Table::open(text, table.clone(), &options)
+        } else {
+            let mut all = Vec::new();
+            let read = text.take(PIPED_TABLE_BYTES_MAX as u64 + 1).read_to_end(&mut all);
+            if read.map_err(|error| unreadable(&name, error))? > PIPED_TABLE_BYTES_MAX {
+                return Err(InputError::PipedTable { name });
+            }
+            let all = Cursor::new(Bytes::from(all));
+            Table::surveyed(Box::new(all.clone()), Box::new(all), table, &options)
+        };
+        let table = table.map_err(|(line, problem)| failed(&name, line, problem.into()))?;
+        Ok(Self { name, form: Form::Table(Box::new(table)), options, sorted: None })
     }
 
     /// Reads updates from bytes in memory.
@@ -124,18 +155,13 @@ impl Updates {
     /// # Errors
     /// [`InputError`] when they are no text.
     pub(crate) fn from_bytes(name: &str, bytes: &'static [u8]) -> Result<Self, InputError> {
-        Self::of(Input::of(name.to_owned(), Cursor::new(bytes), None)?, ReadOptions::default())
+        let Input { name, text } = Input::of(name.to_owned(), Cursor::new(bytes), None)?;
+        Ok(Self::of_lines(name, text, ReadOptions::default()))
     }
 
-    fn of(Input { name, text }: Input, options: ReadOptions) -> Result<Self, InputError> {
-        let form = match options.table.clone() {
-            None => Form::Lines { text, read: 0, is_begun: false, buffer: Vec::new() },
-            Some(table) => match Table::open(text, table, &options) {
-                Ok(table) => Form::Table(Box::new(table)),
-                Err((line, problem)) => return Err(failed(&name, line, problem.into())),
-            },
-        };
-        Ok(Self { name, form, options, sorted: None })
+    fn of_lines(name: String, text: Box<dyn BufRead + Send>, options: ReadOptions) -> Self {
+        let form = Form::Lines { text, read: 0, is_begun: false, buffer: Vec::new() };
+        Self { name, form, options, sorted: None }
     }
 
     /// The next update in the order of the input.
@@ -394,6 +420,7 @@ mod tests {
                     template,
                     columns: Vec::new(),
                     has_quotes: true,
+                    is_multiline: false,
                     is_text: false,
                     decimal: None,
                 }
@@ -401,7 +428,7 @@ mod tests {
             let load = |encoding| {
                 let options =
                     ReadOptions { encoding, table: table.clone(), ..ReadOptions::default() };
-                let updates = Updates::open(&path, options, &ProgressBar::hidden()).unwrap();
+                let updates = Updates::open(&path, options, &ProgressBar::hidden())?;
                 updates
                     .map(|next| next.map(|update| shown(update).1))
                     .collect::<Result<Vec<_>, _>>()

@@ -13,7 +13,7 @@ use indicatif::ProgressBar;
 use serde_json::Value;
 
 use crate::feed::encoding::EncodingArgument;
-use crate::feed::feeder::{FeedOptions, Feeder, Policies};
+use crate::feed::feeder::{FeedOptions, Feeder};
 use crate::feed::updates::{InputError, Updates};
 use crate::feed::{Change, Findings, ReadOptions, Update};
 use crate::output;
@@ -95,7 +95,10 @@ async fn demo(
 }
 
 fn read_updates(arguments: &Arguments, flights: &'static [u8]) -> anyhow::Result<Vec<Update>> {
-    let options = ReadOptions { encoding: arguments.encoding.encoding, ..ReadOptions::default() };
+    // The demonstration sends every value as JSON.
+    let ignored = ["type", "properties", "headers"].map(str::to_owned).into();
+    let options =
+        ReadOptions { encoding: arguments.encoding.encoding, ignored, ..ReadOptions::default() };
     let updates = match &arguments.file {
         Some(file) => Updates::open(file, options, &ProgressBar::hidden())?,
         None => Updates::from_bytes("flights", flights)?,
@@ -133,7 +136,7 @@ async fn stream(
         specification,
         patience: Duration::from_secs(60),
         keeps_existing: false,
-        policies: Policies::Warn,
+        trusts_policies: false,
         findings: Findings::default(),
     };
     let progress = output::progress(Some(updates.len() as u64), "updates");

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::output;
 use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::json::export::exact_text;
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::value;
 
@@ -29,12 +30,7 @@ pub fn json_value(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
 
 /// As [`json_value`] for an export. A JSON value with line breaks is repeated in the field `text`, from which a load restores them.
 pub fn exported_value(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
-    let fields = json_value(topic_type, bytes);
-    let text = bytes.filter(|_| topic_type == TopicType::Json).map(String::from_utf8_lossy);
-    match text.filter(|text| text.contains(['\n', '\r'])) {
-        Some(text) => format!("{fields},\"text\":{}", Value::from(text)),
-        None => fields,
-    }
+    json_value(topic_type, bytes) + &exact_text(topic_type, bytes)
 }
 
 /// The type as which a value is printed. With `as_text`, a binary value that is valid UTF-8 is a string.

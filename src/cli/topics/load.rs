@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::failure::Failure;
 use crate::feed::encoding::EncodingArgument;
-use crate::feed::feeder::{FeedOptions, Feeder, Policies};
+use crate::feed::feeder::{FeedOptions, Feeder};
 use crate::feed::updates::Updates;
 use crate::feed::{DecimalMark, Findings, ReadOptions, TableOptions, Template, TypedColumn};
 use crate::profile::ProfileArguments;
@@ -17,7 +17,7 @@ use crate::{output, runtime};
 use quorate_client::{Client, ConnectionState};
 use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_runtime::clock::Clock;
-use quorate_runtime::supervisor::ExitCode;
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 /// As a shell sees a command that Ctrl-C has ended.
 const INTERRUPTED: ExitCode = ExitCode(130);
@@ -25,8 +25,7 @@ const INTERRUPTED: ExitCode = ExitCode(130);
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Each line of FILE is {\"topic\": …, \"value\": …}. Missing topics are added with the type json. \
-Values are stored byte for byte. At the end, warnings list the fields and lines that were ignored, and the cells that \
-look like numbers but were kept as text.
+Values are stored byte for byte. At the end, warnings list the fields and lines that were ignored.
 
 The command also reads the output of `topics list --json --values`, `topics history --json`, `topics watch \
 --json`, `topics series --json`, `state --json` and GET /v1/topics, including types, properties and headers. \
@@ -56,7 +55,7 @@ pub(super) struct Load {
     lines: LineArguments,
     #[command(flatten)]
     table: TableArguments,
-    /// Do not warn about this unused field. In a table, leave this column out of the values. Can be repeated.
+    /// Ignore this field of the lines. In a table, leave this column out of the values. Can be repeated.
     #[arg(long, value_name = "NAME")]
     ignore_field: Vec<String>,
     /// The node to connect to. Topics that are excluded from replication are stored only on this node. The command
@@ -68,7 +67,6 @@ pub(super) struct Load {
     json: bool,
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "each is a switch of the command line")]
 #[derive(Debug, clap::Args)]
 struct LineArguments {
     /// Use the fields `type`, `properties` and `headers` of each line. Files exported from Quorate do not need this
@@ -78,26 +76,10 @@ struct LineArguments {
     /// Apply the removals in the output of `topics watch --json`. By default, they are only reported.
     #[arg(long, conflicts_with = "topic")]
     removals: bool,
-    /// Load the topics whose removal policy removes other topics, and do not warn about them. These policies run with
-    /// your permissions, so use this option only if you trust the file. By default, such topics are loaded with a
-    /// warning. With --keep-existing, the default is to skip them.
+    /// Also load the topics that have an OWNER, or a removal policy that removes other topics. These properties get your
+    /// rights, whoever wrote them, so check them first. By default, such topics are refused.
     #[arg(long, conflicts_with = "topic")]
     trust_policies: bool,
-    /// Skip and report the topics whose removal policy removes other topics. Use this to restore other users' topics.
-    #[arg(long, conflicts_with_all = ["topic", "trust_policies"])]
-    skip_policies: bool,
-}
-
-impl LineArguments {
-    fn policies(&self, keeps_existing: bool) -> Policies {
-        if self.trust_policies {
-            Policies::Trust
-        } else if self.skip_policies || keeps_existing {
-            Policies::Skip
-        } else {
-            Policies::Warn
-        }
-    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -106,8 +88,8 @@ struct TableArguments {
     /// replaced with the row's value in that column.
     #[arg(long, value_name = "TEMPLATE", value_parser = Template::parse)]
     topic: Option<Template>,
-    /// Keep all table cells as strings, including numbers and empty cells.
-    #[arg(long, requires = "topic", conflicts_with = "decimal")]
+    /// Keep all table cells as strings, including numbers and empty cells, unless --column gives their type.
+    #[arg(long, requires = "topic")]
     text: bool,
     /// The table's decimal separator: 1234.5 or 1234,5.
     #[arg(long, value_enum, value_name = "MARK", requires = "topic")]
@@ -118,6 +100,9 @@ struct TableArguments {
     /// Treat quotes in the table as ordinary characters, so that every line is one row.
     #[arg(long, requires = "topic")]
     no_quotes: bool,
+    /// Accept quoted cells whose lines look like separate rows.
+    #[arg(long, requires = "topic", conflicts_with = "no_quotes")]
+    multiline: bool,
     /// In topic paths, replace each slash in a cell with this text. Use / to keep the slashes.
     #[arg(long, value_name = "TEXT", requires = "topic")]
     slash: Option<String>,
@@ -125,9 +110,17 @@ struct TableArguments {
 
 impl TableArguments {
     fn options(self) -> Option<TableOptions> {
-        let Self { topic, text: is_text, decimal, column: columns, no_quotes, slash } = self;
+        let Self { topic, text: is_text, decimal, column: columns, no_quotes, multiline, slash } =
+            self;
         let template = topic?.with_slash(slash);
-        Some(TableOptions { template, columns, has_quotes: !no_quotes, is_text, decimal })
+        Some(TableOptions {
+            template,
+            columns,
+            has_quotes: !no_quotes,
+            is_multiline: multiline,
+            is_text,
+            decimal,
+        })
     }
 }
 
@@ -144,6 +137,7 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
     let acknowledged = ProgressBar::hidden();
     let progress = output::progress_in_file(size(&load.file), &acknowledged, "updates");
     let findings = Findings::default();
+    let is_table = load.table.topic.is_some();
     let options = ReadOptions {
         encoding: load.encoding.encoding,
         table: load.table.options(),
@@ -152,7 +146,16 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
         ignored: load.ignore_field,
         findings: findings.clone(),
     };
-    let updates = Updates::open(&load.file, options, &progress);
+    let (file, shown) = (load.file.clone(), progress.clone());
+    let supervisor = Supervisor::new("load");
+    let opening = supervisor.blocking("open", move || Updates::open(&file, options, &shown));
+    let waits_for = || {
+        match is_table {
+        true => "the end of the table, which decides the column types; --text with --column loads rows as they arrive".to_owned(),
+        false => "input".to_owned(),
+    }
+    };
+    let updates = runtime::with_waiting_notes(waits_for, opening).await?;
     let updates = updates.map_err(|error| Failure::usage(error.to_string()))?;
     let client = profile.connect(load.node.as_deref()).await?;
     let options = FeedOptions {
@@ -161,7 +164,7 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
         specification,
         patience: profile.patience(),
         keeps_existing: load.keep_existing,
-        policies: load.lines.policies(load.keep_existing),
+        trusts_policies: load.lines.trust_policies,
         findings: findings.clone(),
     };
     let mut feeder = Feeder::new(client.clone(), options, acknowledged);

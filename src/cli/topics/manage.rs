@@ -10,10 +10,11 @@ use crate::profile::{ProfileArguments, unseen, watched};
 use crate::runtime::with_waiting_notes;
 use quorate_client::{
     Answered, Client, ConstraintNode, Detail, ErrorCode, Fetch, FetchLimit, Fetched, FetchedTopic,
-    Freshness, PathBound, ReadLevel, RequestError, SessionlessReader, SetTopic,
+    Freshness, PathBound, ReadLevel, RequestError, SeriesExport, SessionlessReader, SetTopic,
 };
 use quorate_domain::id::Position;
 use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::json::export::Mark;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::{Specification, TopicType, print_owner};
 use quorate_domain::topic::update_options::UpdateOptions;
@@ -21,7 +22,7 @@ use quorate_domain::topic::value;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{exported_value, json_headers, printed_type, value_in_line};
-use super::{mismatch, wildcards};
+use super::{mismatch, series, wildcards};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Add {
@@ -52,6 +53,9 @@ pub(super) struct Set {
     /// Send the value of a binary topic as UTF-8 text instead of decoding it from base64.
     #[arg(long, conflicts_with = "null")]
     text: bool,
+    /// Replace the text of a binary topic with bytes that are not text. The value is in base64.
+    #[arg(long, conflicts_with_all = ["null", "text"])]
+    base64: bool,
     /// Set the value to null.
     #[arg(long, conflicts_with = "value")]
     null: bool,
@@ -65,7 +69,7 @@ pub(super) struct Set {
     /// Publish the value even if it equals the current value.
     #[arg(long, conflicts_with = "locked")]
     always: bool,
-    /// Send the value to subscribers without storing it. The topic keeps its current value.
+    /// Send the value to subscribers. The topic keeps its current value, and only the log keeps this one.
     #[arg(long, conflicts_with = "locked")]
     transient: bool,
     /// A header to send with the value, such as content-type=text/csv. Can be repeated.
@@ -123,7 +127,8 @@ pub(super) struct List {
     /// Print binary values that are valid UTF-8 as text instead of base64. This implies --values.
     #[arg(long, conflicts_with = "json")]
     text: bool,
-    /// Print one JSON object per item.
+    /// Print one JSON object per item. With --values, this is an export for `topics load`, which also has a line for each
+    /// event of a time series.
     #[arg(long)]
     json: bool,
     /// The read consistency, which decides how up to date the result must be.
@@ -290,10 +295,11 @@ async fn set_value(
     let bytes = set.value.as_ref().map(|text| value_to_set(path, topic_type, text, set.text));
     let bytes = bytes.transpose()?;
     let former = found.as_ref().and_then(|topic| topic.value.as_deref());
-    if topic_type == TopicType::Binary && !set.text && replaces_text(former, bytes.as_deref()) {
-        output::note(format!(
-            "warning: {path} holds text, but the value is read as base64; to send it as text, add --text"
-        ));
+    let is_doubtful = topic_type == TopicType::Binary && !set.text && !set.base64;
+    if is_doubtful && replaces_text(former, bytes.as_deref()) {
+        return Err(Failure::usage(format!(
+            "{path} holds text, but the value would be read as base64; add --text to send it as text, or --base64 to send bytes"
+        )));
     }
     let value = quorate_client::Value::of_type(topic_type, bytes.as_deref())
         .with_context(|| format!("a {topic_type} topic cannot have the null value"))?;
@@ -406,7 +412,8 @@ pub(super) async fn get(profile: &ProfileArguments, get: Get) -> anyhow::Result<
     let topic = page.topics.into_iter().next();
     let Some(topic) = topic else { anyhow::bail!("no topic at {path}") };
     if get.json {
-        output::line(row(&topic, true, freshness)?);
+        let mark = if topic.is_derived { Mark::Derived } else { Mark::None };
+        output::line(row(&topic, Some(mark), freshness)?);
     } else {
         mark(freshness);
         let bytes = topic.value.as_deref();
@@ -417,7 +424,7 @@ pub(super) async fn get(profile: &ProfileArguments, get: Get) -> anyhow::Result<
 }
 
 pub(super) async fn list(profile: &ProfileArguments, list: List) -> anyhow::Result<ExitCode> {
-    wildcards::hint(&list.selector);
+    wildcards::check(&list.selector)?;
     let list = List { values: list.values || list.text, ..list };
     let source = Source::open(profile, list.node.as_deref(), list.read, list.at_least).await?;
     let listed = print_pages(&source, &list).await;
@@ -441,8 +448,13 @@ async fn print_pages(source: &Source, list: &List) -> anyhow::Result<()> {
             mark(page.freshness);
         }
         for topic in &page.topics {
+            if list.json && list.values {
+                let exported = export(source, topic, page.freshness).await;
+                exported.with_context(|| format!("cannot export {}", topic.path))?;
+                continue;
+            }
             output::line(if list.json {
-                row(topic, list.values, page.freshness)?
+                row(topic, None, page.freshness)?
             } else if list.values {
                 let bytes = topic.value.as_deref();
                 let text = value_in_line(printed_type(known_type(topic)?, bytes, list.text), bytes);
@@ -460,8 +472,41 @@ async fn print_pages(source: &Source, list: &List) -> anyhow::Result<()> {
     }
 }
 
+/// Prints the line of a topic, and those of its events.
+async fn export(source: &Source, topic: &FetchedTopic, freshness: Freshness) -> anyhow::Result<()> {
+    let print = |mark| row(topic, Some(mark), freshness).map(output::line);
+    let client = match source {
+        _ if topic.is_derived => return print(Mark::Derived),
+        _ if !topic.properties.contains_key("TIME_SERIES") => return print(Mark::None),
+        Source::Look(_) => return print(Mark::EventsOmitted),
+        Source::Session(client, _) => client,
+    };
+    let (topic_type, mut is_first) = (known_type(topic)?, true);
+    let mut export = SeriesExport::new(topic.path.to_string());
+    while !export.is_done() {
+        while let Some(read) = export.next_read() {
+            match watched(client, client.read_time_series(read, ReadLevel::Local)).await {
+                Ok(page) => export.answer(page),
+                Err(error) => match error.code() {
+                    Some(ErrorCode::PermissionDenied) if export.continues_without_permission() => {}
+                    // The series was removed after it had been listed.
+                    Some(ErrorCode::NoSuchTopic) => return Ok(()),
+                    _ => return Err(error.into()),
+                },
+            }
+        }
+        if std::mem::take(&mut is_first) {
+            print(Mark::Events(export.count()))?;
+        }
+        for event in export.take() {
+            output::line(series::json_line(&topic.path, topic_type, &event));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn remove(profile: &ProfileArguments, remove: Remove) -> anyhow::Result<ExitCode> {
-    wildcards::hint(&remove.selector);
+    wildcards::check(&remove.selector)?;
     let removing = async |client: &Client| {
         let removed = watched(client, client.remove(&remove.selector)).await;
         let removed = removed.with_context(|| format!("cannot remove {}", remove.selector))?;
@@ -512,8 +557,9 @@ fn one(path: &TopicPath) -> Fetch {
     Fetch { selector, values: Some(0), properties: true, ..Fetch::default() }
 }
 
-/// A topic as one line of JSON; if it was read without a quorum, that is marked, with its age.
-fn row(topic: &FetchedTopic, with_value: bool, freshness: Freshness) -> anyhow::Result<String> {
+/// A topic as one line of JSON; if it was read without a quorum, that is marked, with its age. Only a line with a `mark`
+/// has the value.
+fn row(topic: &FetchedTopic, mark: Option<Mark>, freshness: Freshness) -> anyhow::Result<String> {
     let topic_type = known_type(topic)?;
     let mut fields = Map::new();
     fields.insert("topic".into(), topic.path.as_str().into());
@@ -528,12 +574,10 @@ fn row(topic: &FetchedTopic, with_value: bool, freshness: Freshness) -> anyhow::
         fields.insert("age_ms".into(), age_ms.into());
     }
     let text = Value::Object(fields).to_string();
-    if !with_value {
-        return Ok(output::visible_json(&text).into_owned());
-    }
+    let Some(mark) = mark else { return Ok(output::visible_json(&text).into_owned()) };
     let head = text.strip_suffix('}').unwrap_or(&text);
     let (value, headers) = (topic.value.as_deref(), json_headers(&topic.headers));
-    let line = format!("{head},{}{headers}}}", exported_value(topic_type, value));
+    let line = format!("{head},{}{headers}{}}}", exported_value(topic_type, value), mark.field());
     Ok(output::visible_json(&line).into_owned())
 }
 

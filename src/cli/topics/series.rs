@@ -9,6 +9,7 @@ use quorate_client::{
     AppendedEvent, Client, ReadLevel, SeriesAnchor, SeriesQuery, SeriesRange, SeriesSpan,
     TimeSeriesEvent, TimeSeriesRead, Value,
 };
+use quorate_domain::topic::json::export::EventHead;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::series::retained_range::duration_ms;
 use quorate_domain::topic::specification::TopicType;
@@ -142,7 +143,10 @@ struct TypedBytes {
 impl NewValue {
     async fn bytes_for(&self, client: &Client, path: &TopicPath) -> anyhow::Result<TypedBytes> {
         let topic = find(client, path).await?.with_context(|| {
-            format!("no topic at {path}; add it first: quorate topics add {path} TYPE --property TIME_SERIES=true")
+            format!(
+                "no topic at {path}; add it first: quorate topics add {path} TYPE --property TIME_SERIES=true \
+                 --property 'TIME_SERIES_RETAINED_RANGE=limit 1000'"
+            )
         })?;
         let topic_type = known_type(&topic)?;
         let parse = |text: &String| parse_value(path, topic_type, text);
@@ -216,14 +220,20 @@ fn text_line(topic_type: TopicType, event: &TimeSeriesEvent) -> String {
     format!("{sequence}  {time}  {}  {text}{edit}", output::visible(author))
 }
 
-fn json_line(path: &TopicPath, topic_type: TopicType, event: &TimeSeriesEvent) -> String {
-    let head = json!({
-        "topic": path.as_str(), "type": topic_type.name(), "event": event.sequence,
-        "time": output::time(event.timestamp_ms), "author": event.author, "edits": event.original,
-    })
-    .to_string();
-    let head = head.strip_suffix('}').unwrap_or(&head);
-    let line = format!("{head},{}}}", exported_value(topic_type, event.value.as_deref()));
+pub(super) fn json_line(
+    path: &TopicPath,
+    topic_type: TopicType,
+    event: &TimeSeriesEvent,
+) -> String {
+    let head = EventHead {
+        path: path.as_str(),
+        topic_type,
+        sequence: event.sequence,
+        time: &output::time(event.timestamp_ms),
+        author: &event.author,
+        edits: event.original,
+    };
+    let line = head.line("topic", &exported_value(topic_type, event.value.as_deref()));
     output::visible_json(&line).into_owned()
 }
 

@@ -183,6 +183,7 @@ async fn rows_may_come_before_or_after_the_reply() {
         version: None,
         size: None,
         headers: None,
+        derived: None,
     };
     let reply =
         ReadReply { index: Index(9), age_ms: 0, stale: false, answer: Answer::Bulk { bulk: 1 } };

@@ -111,6 +111,8 @@ pub struct FetchedTopic {
     pub size: Option<u64>,
     /// The headers of the value, if values were requested.
     pub headers: Headers,
+    /// Whether a view or a remote server maintains the topic. It is always `false` unless properties were requested.
+    pub is_derived: bool,
 }
 
 impl FetchedTopic {
@@ -128,6 +130,7 @@ impl FetchedTopic {
             version: None,
             size: None,
             headers: Headers::none(),
+            is_derived: false,
         }
     }
 
@@ -242,8 +245,8 @@ impl Client {
         self.configure(Query::SetAnonymous(allowed)).await
     }
 
-    /// Changes a principal's password throughout the cluster, and creates the principal if it does not exist. Existing
-    /// sessions stay open. Requires the permission `MODIFY_SECURITY`.
+    /// Changes the password of an existing principal throughout the cluster. Its sessions stay open.
+    /// Requires the permission `MODIFY_SECURITY`.
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails.
@@ -458,6 +461,7 @@ pub(super) fn fetched(reply: ReadReply) -> Result<Fetched, RequestError> {
             value: row.value,
             version: row.version,
             size: row.size,
+            is_derived: row.derived == Some(true),
             headers: Headers::from_bytes(row.headers.as_deref().unwrap_or_default())
                 .map_err(|_| RequestError::Mismatched)?,
         });

@@ -34,7 +34,8 @@ impl Client {
     /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError, SeriesQuery, Specification, TopicType};
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let series = Specification::new(TopicType::Double, [("TIME_SERIES", "true")])?;
+    /// let properties = [("TIME_SERIES", "true"), ("TIME_SERIES_RETAINED_RANGE", "limit 1000")];
+    /// let series = Specification::new(TopicType::Double, properties)?;
     /// client.add_topic("rooms/attic/noise", series).await?;
     /// let event = client.append_event("rooms/attic/noise", 41.5, None).await?;
     /// client.edit_event("rooms/attic/noise", event.sequence, 40.5).await?;

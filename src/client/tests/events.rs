@@ -144,6 +144,7 @@ async fn a_program_may_fetch_while_it_takes_no_events() {
             version: Some(Index::new(4, 0)),
             size: None,
             headers: None,
+            derived: None,
         }))
         .await;
         bulk.end().await;

@@ -454,6 +454,6 @@ fn added(answered: Answered) -> Result<AddedTopic, RequestError> {
 fn wire(specification: &Specification) -> WireSpecification {
     WireSpecification {
         topic_type: specification.topic_type() as u8,
-        properties: specification.properties(),
+        properties: specification.requested_properties(),
     }
 }

@@ -123,4 +123,7 @@ pub struct Row {
     /// The headers of the value, as a CBOR map, if it has some and values were asked for.
     #[cbor(n(6), with = "blob_option", has_nil)]
     pub headers: Option<Bytes>,
+    /// `true` if a view or a remote server maintains the topic and properties were asked for. Otherwise it is missing.
+    #[n(7)]
+    pub derived: Option<bool>,
 }

@@ -26,6 +26,7 @@ use quorate_gateway::session::service::{End, RequestedCommand, Response, Session
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::series::TimeSeriesPage;
 use quorate_protocol::read::{Answer as ReadAnswer, Read, ReadReply, Row};
 use quorate_protocol::server_message::{Acknowledged, Reply};
 use quorate_runtime::memory::Share;
@@ -55,7 +56,7 @@ pub(super) enum Asked {
     /// Nothing. It is answered when the credentials have been accepted.
     Open(Answer<()>),
     Change(Order, Option<ValueRoom>, Answer<CommandAnswer>),
-    /// A read of topics.
+    /// A read of topics, or of the events of a time series.
     Fetch(Box<Read>, Answer<Page>),
 }
 
@@ -81,10 +82,13 @@ impl Order {
         match self {
             Self::Update(record) => Some(record.len()),
             Self::Keyed(keyed) => keyed.1.value_bytes(),
-            Self::Command(command) => {
-                let ClientCommand::SetTopic { value, .. } = &**command else { return None };
-                Some(value.bytes.as_ref().map_or(0, Bytes::len))
-            }
+            Self::Command(command) => match &**command {
+                ClientCommand::SetTopic { value, .. }
+                | ClientCommand::AppendEvent { value, .. } => {
+                    Some(value.bytes.as_ref().map_or(0, Bytes::len))
+                }
+                _ => None,
+            },
         }
     }
 }
@@ -135,6 +139,8 @@ pub(crate) struct Page {
     pub(crate) index: Index,
     /// The topics, in path order.
     pub(crate) rows: Vec<Row>,
+    /// The answer to a read of a time series, which has no rows.
+    pub(crate) series: Option<TimeSeriesPage>,
     /// There are others after the last one.
     pub(crate) more: bool,
     /// The permit of many rows, to be kept until they have been sent.
@@ -465,7 +471,7 @@ impl Driver {
         let (index, rows) = (Index::new(order.entry, u16::MAX), std::mem::take(&mut order.rows));
         if let Some(answer) = self.reads.remove(&order.correlation) {
             let (more, held) = (order.more, order.into_node_permit());
-            give(answer, Ok(Page { index, rows, more, held }));
+            give(answer, Ok(Page { index, rows, series: None, more, held }));
         }
     }
 }
@@ -474,7 +480,16 @@ impl Driver {
 fn outcome_of(reply: ReadReply) -> Option<Result<Page, Failure>> {
     Some(match reply.answer {
         ReadAnswer::Bulk { .. } => return None,
-        ReadAnswer::Rows { rows, more } => Ok(Page { index: reply.index, rows, more, held: None }),
+        ReadAnswer::Rows { rows, more } => {
+            Ok(Page { index: reply.index, rows, series: None, more, held: None })
+        }
+        ReadAnswer::TimeSeries(page) => Ok(Page {
+            index: reply.index,
+            rows: Vec::new(),
+            series: Some(page),
+            more: false,
+            held: None,
+        }),
         // Others have ended the session, which says nothing about the request.
         ReadAnswer::Refused { code, .. } if code == ErrorCode::NoSuchSession.number() => {
             Err(Failure::NotSent)

@@ -35,6 +35,7 @@ use quorate_gateway::session::{refusal, request_key};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::series::{TimeSeriesPage, TimeSeriesRead};
 use quorate_protocol::read::{Fetch, Level, Query, Read};
 use quorate_runtime::memory::SocketAccount;
 
@@ -273,9 +274,24 @@ impl Requester {
     /// # Errors
     /// [`Problem`]: the read was refused, or not answered in time.
     pub(crate) async fn fetch(&self, fetch: &Fetch) -> Result<Page, Problem> {
+        self.read(|| Query::Fetch(fetch.clone())).await
+    }
+
+    /// Reads events of a time series.
+    ///
+    /// # Errors
+    /// As [`Self::fetch`].
+    pub(crate) async fn time_series(
+        &self,
+        read: &TimeSeriesRead,
+    ) -> Result<TimeSeriesPage, Problem> {
+        let page = self.read(|| Query::TimeSeries(read.clone())).await?;
+        page.series.ok_or_else(|| Problem::of(ErrorCode::Internal))
+    }
+
+    async fn read(&self, query: impl Fn() -> Query) -> Result<Page, Problem> {
         let (level, at_least) = self.freshness;
-        let read =
-            || Read { level, at_least, deadline_ms: None, query: Query::Fetch(fetch.clone()) };
+        let read = || Read { level, at_least, deadline_ms: None, query: query() };
         let asked = |answer| Asked::Fetch(Box::new(read()), answer);
         self.ask(asked).await.map(|(answer, _)| answer)
     }

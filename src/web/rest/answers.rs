@@ -67,6 +67,8 @@ enum Answer {
     /// Carried out, the first line by this command, and the next by the one after it in the same entry.
     /// These fields had no effect.
     Done(Index, FieldSet),
+    /// Not carried out, because a view or a remote server maintains the topic.
+    Derived,
     /// Refused, without details.
     Refused(ErrorCode, StatusCode),
     /// Refused, with this problem as JSON.
@@ -89,6 +91,11 @@ impl Answers {
     /// A line was carried out by this command.
     pub(super) fn done(&mut self, line: u64, index: Index, ignored: FieldSet) {
         self.add(line, Answer::Done(index, ignored));
+    }
+
+    /// A line was skipped because it is marked as derived.
+    pub(super) fn derived(&mut self, line: u64) {
+        self.add(line, Answer::Derived);
     }
 
     /// A line was refused.
@@ -137,6 +144,7 @@ impl Answers {
                     index.0 += 1;
                     text
                 }
+                Answer::Derived => format!("{{\"skipped\":\"derived\",\"line\":{line}}}\n"),
                 Answer::Refused(code, status) => {
                     let json = Problem::of(*code).with_status(*status).to_json();
                     format!("{{\"error\":{json},\"line\":{line}}}\n")

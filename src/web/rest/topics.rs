@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::pool::{Page, Requester};
 use crate::problem::Problem;
@@ -15,11 +15,15 @@ use crate::rest::value::text_of;
 use crate::rest::{json, json_text, paced};
 use crate::unread;
 use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::json::export::{EventHead, Mark, exact_text};
 use quorate_domain::topic::specification::TopicType;
+use quorate_gateway::context::memory_claim::MemoryClaim;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::json::{put, put_text, put_value};
-use quorate_protocol::read::{Bound, Fetch, Limit, Row};
+use quorate_protocol::read::series_export::SeriesExport;
+use quorate_protocol::read::{Bound, Fetch, Level, Limit, Row};
+use quorate_runtime::clock::wall_time_text;
 use quorate_runtime::memory::Share;
 
 /// JSON values, a line for each.
@@ -40,6 +44,17 @@ struct Pages {
     has_more: bool,
     /// The permit of the page that is being sent.
     sent: Option<Share>,
+    /// The time series whose events come next. It ends its page, because its events need permits of their own.
+    series: Option<ListedSeries>,
+    /// The memory of the events that are being sent.
+    claim: MemoryClaim,
+}
+
+struct ListedSeries {
+    /// Its value is dropped when its line has been written.
+    row: Row,
+    is_begun: bool,
+    export: SeriesExport,
 }
 
 /// Lists topics: a page in JSON, or all of them in lines.
@@ -70,8 +85,14 @@ pub(super) async fn fetch(
         // Only its size limits a page.
         fetch.limit = limit.map(Limit::First);
         let first = Some(requester.fetch(&fetch).await?);
-        let (left, has_more, sent) = (limit, true, None);
-        let lines = Pages { requester, fetch, with_text, left, first, has_more, sent }.lines();
+        // The node that has answered the first read has the same writes for all others.
+        if requester.freshness.0 == Level::Linearizable {
+            requester.freshness.0 = Level::Local;
+        }
+        let (left, has_more, sent, claim) = (limit, true, None, requester.claim()?);
+        let lines =
+            Pages { requester, fetch, with_text, left, first, has_more, sent, series: None, claim }
+                .lines();
         return Ok((by_accept, [(header::CONTENT_TYPE, NDJSON)], lines).into_response());
     }
     let Page { rows, more, held, .. } = requester.fetch(&fetch).await?;
@@ -81,7 +102,12 @@ pub(super) async fn fetch(
             if at > 0 {
                 body.put_u8(b',');
             }
-            put_row(&mut body, row, with_text);
+            let mark = match values {
+                Some(_) if has_events(row) => Mark::EventsOmitted,
+                Some(_) => mark_of(row),
+                None => Mark::None,
+            };
+            put_row(&mut body, row, with_text, mark);
         }
     };
     requester.turns().compute(encode).await;
@@ -96,29 +122,80 @@ pub(super) async fn fetch(
 }
 
 impl Pages {
-    /// A line for each topic.
+    /// A line for each topic, and for each event of a time series.
     fn lines(self) -> Body {
         unread::body(futures::stream::unfold(self, |mut pages| async move {
             drop(pages.sent.take());
             let mut lines = BytesMut::new();
-            match pages.next().await? {
-                Ok(page) => {
-                    let encode = || {
-                        for row in &page.rows {
-                            put_row(&mut lines, row, pages.with_text);
-                            lines.put_u8(b'\n');
-                        }
-                    };
-                    pages.requester.turns().compute(encode).await;
-                    pages.sent = page.held;
-                }
-                Err(problem) => {
-                    pages.has_more = false;
-                    put_error(&mut lines, &problem);
-                }
+            let written = match pages.series.take() {
+                Some(series) => pages.put_events(&mut lines, series).await,
+                None => match pages.next().await? {
+                    Ok(page) => pages.put_page(&mut lines, page).await,
+                    Err(problem) => Err(problem),
+                },
+            };
+            if let Err(problem) = written {
+                (pages.has_more, pages.series) = (false, None);
+                lines.clear();
+                put_error(&mut lines, &problem);
             }
             Some((lines.freeze(), pages))
         }))
+    }
+
+    fn exports_events(&self, row: &Row) -> bool {
+        self.fetch.values.is_some() && has_events(row)
+    }
+
+    async fn put_page(&mut self, lines: &mut BytesMut, mut page: Page) -> Result<(), Problem> {
+        let ends_with_series = page.rows.last().is_some_and(|row| self.exports_events(row));
+        let series = page.rows.pop_if(|_| ends_with_series);
+        self.hold(series.as_ref().and_then(|row| row.value.as_ref()).map_or(0, Bytes::len)).await?;
+        let (with_text, with_values) = (self.with_text, self.fetch.values.is_some());
+        let encode = || {
+            for row in &page.rows {
+                put_row(lines, row, with_text, if with_values { mark_of(row) } else { Mark::None });
+                lines.put_u8(b'\n');
+            }
+        };
+        self.requester.turns().compute(encode).await;
+        self.sent = page.held;
+        self.series = series.map(|row| ListedSeries {
+            export: SeriesExport::new(row.path.clone()),
+            is_begun: false,
+            row,
+        });
+        Ok(())
+    }
+
+    /// Writes the next page of a time series.
+    async fn put_events(
+        &mut self,
+        lines: &mut BytesMut,
+        mut series: ListedSeries,
+    ) -> Result<(), Problem> {
+        while let Some(read) = series.export.next_read() {
+            match self.requester.time_series(&read).await {
+                Ok(page) => series.export.answer(page),
+                Err(problem) => match problem.code {
+                    ErrorCode::PermissionDenied if series.export.continues_without_permission() => {
+                    }
+                    // The series was removed after it had been listed.
+                    ErrorCode::NoSuchTopic => return Ok(()),
+                    _ => return Err(problem),
+                },
+            }
+        }
+        let with_text = self.with_text;
+        self.requester.turns().compute(|| series.put(lines, with_text)).await;
+        self.hold(lines.len()).await?;
+        self.series = (!series.export.is_done()).then_some(series);
+        Ok(())
+    }
+
+    async fn hold(&mut self, bytes: usize) -> Result<(), Problem> {
+        let text = "the node has no memory for the events of a time series; try again later";
+        self.claim.resize_soon(bytes).await.map_err(|_| Problem::new(ErrorCode::Overloaded, text))
     }
 
     /// Reads the next page; none after the last.
@@ -128,11 +205,19 @@ impl Pages {
             None if self.has_more => self.requester.fetch(&self.fetch).await,
             None => return None,
         };
-        Some(read.and_then(|page| {
+        Some(read.and_then(|mut page| {
+            let series = page.rows.iter().position(|row| self.exports_events(row));
+            if let Some(at) = series {
+                page.more |= at + 1 < page.rows.len();
+                page.rows.truncate(at + 1);
+            }
             let written = u32::try_from(page.rows.len()).unwrap_or(u32::MAX);
             self.left = self.left.map(|left| left.saturating_sub(written));
             self.has_more = page.more && self.left != Some(0);
-            self.fetch.limit = self.left.map(Limit::First);
+            // The rows after a series are read again, so the size of a page follows the distance between series.
+            let is_limited = series.is_some() || self.fetch.limit.is_some();
+            let fitting = is_limited.then(|| written.saturating_mul(2).max(1));
+            self.fetch.limit = self.left.into_iter().chain(fitting).min().map(Limit::First);
             match page.rows.last() {
                 Some(last) => {
                     self.fetch.from = Some(Bound { path: last.path.clone(), inclusive: false });
@@ -148,9 +233,57 @@ impl Pages {
     }
 }
 
+impl ListedSeries {
+    fn put(&mut self, lines: &mut BytesMut, with_text: bool) {
+        if !std::mem::replace(&mut self.is_begun, true) {
+            put_row(lines, &self.row, with_text, Mark::Events(self.export.count()));
+            lines.put_u8(b'\n');
+            self.row.value = None;
+        }
+        let code = self.row.specification.topic_type;
+        let topic_type = TopicType::from_code(code).unwrap_or(TopicType::Binary);
+        for event in self.export.take() {
+            let head = EventHead {
+                path: &self.row.path,
+                topic_type,
+                sequence: event.sequence,
+                time: &wall_time_text(event.timestamp_ms),
+                author: &event.author,
+                edits: event.original,
+            };
+            let mut value = BytesMut::new();
+            put_value_fields(&mut value, code, event.value.as_deref(), with_text);
+            lines.put_slice(head.line("path", &String::from_utf8_lossy(&value)).as_bytes());
+            lines.put_u8(b'\n');
+        }
+    }
+}
+
+fn has_events(row: &Row) -> bool {
+    row.derived.is_none() && row.specification.properties.contains_key("TIME_SERIES")
+}
+
+/// The mark of a topic that has no events.
+fn mark_of(row: &Row) -> Mark {
+    row.derived.map_or(Mark::None, |_| Mark::Derived)
+}
+
+/// Appends the field `value`, and `text` where it is needed or asked for.
+fn put_value_fields(buffer: &mut BytesMut, code: u8, value: Option<&[u8]>, with_text: bool) {
+    buffer.put_slice(b"\"value\":");
+    put_value(buffer, code, value);
+    let topic_type = TopicType::from_code(code);
+    if with_text && let Some(text) = value.and_then(|value| text_of(topic_type, value)) {
+        buffer.put_slice(b",\"text\":");
+        put_text(buffer, text);
+    } else if let Some(topic_type) = topic_type {
+        buffer.put_slice(exact_text(topic_type, value).as_bytes());
+    }
+}
+
 /// Appends a topic: `{"path":"…","type":"…","properties":{…},"value":…,"headers":{…},"version":"…"}`, without what it has not.
 /// `POST /v1/updates` takes such lines. `with_text` adds the field `text` to a binary value that is valid UTF-8.
-fn put_row(buffer: &mut BytesMut, row: &Row, with_text: bool) {
+fn put_row(buffer: &mut BytesMut, row: &Row, with_text: bool, mark: Mark) {
     let topic_type = row.specification.topic_type;
     let name = TopicType::from_code(topic_type).map_or("unknown", TopicType::name);
     buffer.put_slice(b"{\"path\":");
@@ -162,12 +295,8 @@ fn put_row(buffer: &mut BytesMut, row: &Row, with_text: bool) {
         put(buffer, &row.specification.properties);
     }
     if let Some(value) = &row.value {
-        buffer.put_slice(b",\"value\":");
-        put_value(buffer, topic_type, Some(value));
-        if with_text && let Some(text) = text_of(TopicType::from_code(topic_type), value) {
-            buffer.put_slice(b",\"text\":");
-            put_text(buffer, text);
-        }
+        buffer.put_u8(b',');
+        put_value_fields(buffer, topic_type, Some(value), with_text);
     }
     let headers = row.headers.as_deref().and_then(|headers| Headers::from_bytes(headers).ok());
     if let Some(headers) = headers.filter(|headers| !headers.is_empty()) {
@@ -177,6 +306,7 @@ fn put_row(buffer: &mut BytesMut, row: &Row, with_text: bool) {
     if let Some(version) = row.version {
         buffer.put_slice(format!(",\"version\":\"{version}\"").as_bytes());
     }
+    buffer.put_slice(mark.field().as_bytes());
     buffer.put_u8(b'}');
 }
 
@@ -220,8 +350,6 @@ fn broken_off(problem: Problem, removed: u64) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use quorate_domain::id::{Index, TopicId};
     use quorate_protocol::topic::WireSpecification;
@@ -248,10 +376,11 @@ mod tests {
             version: Some(Index::new(78, 3)),
             size: None,
             headers: None,
+            derived: None,
         };
         let written = |row: &Row| {
             let mut buffer = BytesMut::new();
-            put_row(&mut buffer, row, false);
+            put_row(&mut buffer, row, false, Mark::None);
             String::from_utf8(buffer.to_vec()).unwrap()
         };
         let all = r#"{"path":"a/\"b\"","type":"string","value":"x\ny","version":"78.3"}"#;

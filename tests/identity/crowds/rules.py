@@ -85,9 +85,9 @@ async def imported_policies(cluster: AppCluster) -> None:
         assert status == 200, answer
         return ["error" not in json.loads(result) for result in answer.splitlines()]
 
-    assert post("?skip_policies=true") == [False, True]
+    assert post("") == [False, True]
     assert [cluster.request("admin", "GET", f"/v1/topics/{path}")[0] for path in ("bomb", "note")] == [404, 200]
-    assert post("") == [True, True]
+    assert post("?trust_policies=true") == [True, True]
 
 
 async def removed_principal(cluster: AppCluster) -> None:

@@ -25,6 +25,10 @@ quorate topics add a/nothing json
 quorate topics add a/none binary
 "#;
 
+/// Defines `web PATH_AND_QUERY [OPTIONS OF CURL]`.
+const WEB: &str = r#"web() { curl -fsS -u "admin:$(cat $DIR/admin.password)" -H 'Accept: application/x-ndjson' "http://$WEB/v1/$1" "${@:2}"; }
+"#;
+
 /// Runs a script beside the cluster; its output.
 fn run(cluster: &Cluster, script: &str) -> String {
     let bin = Path::new(BINARY).parent().unwrap();
@@ -47,7 +51,9 @@ fn topics(cluster: &Cluster, selector: &str) -> Vec<Value> {
         let mut topic: Value = serde_json::from_str(line).unwrap();
         let fields = topic.as_object_mut().unwrap();
         fields.remove("id");
-        fields["version"] = fields["version"].is_string().into();
+        if let Some(version) = fields.get_mut("version") {
+            *version = version.is_string().into();
+        }
         topic
     };
     lines.lines().map(topic).collect()
@@ -189,30 +195,162 @@ fn existing_topics_are_kept_on_request() {
         "2, existing_topic 6"
     );
     assert_eq!(topics(&cluster, "?a//"), changed);
-    assert_eq!(load(&cluster, "$DIR/saved"), "5, other_specification 1");
+    let refused = run(&cluster, "! quorate topics load $DIR/saved 2>&1");
+    assert!(refused.contains("a/number exists with another type or other properties"), "{refused}");
 }
 
 #[test]
-fn a_policy_does_not_silently_get_the_roles_of_the_loader() {
+fn an_import_lends_its_rights_only_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path(), &[]);
-    let line = |path: &str, policy: &str| json!({"path": path, "value": 1, "properties": {"REMOVAL": policy}});
-    let wide = line("wide", "when no updates for 1d remove \"?.*//\"");
-    let own = line("own", "when this session closes and no updates for 1d");
-    fs::write(cluster.dir.join("saved"), format!("{wide}\n{wide}\n{own}")).unwrap();
-    for (flags, expected, wide_topics) in [
-        ("--keep-existing", "1, skipped_policy 1, session_policy 1", 0),
-        ("--keep-existing --trust-policies", "3, session_policy 1", 1),
-        ("--skip-policies", "1, skipped_policy 1, session_policy 1", 0),
-        ("", "3, removal_policy 1, session_policy 1", 1),
+    let line = |path: &str, key: &str, text: &str| json!({"path": path, "value": 1, "properties": {key: text}});
+    let wide = line("wide", "REMOVAL", "when no updates for 1d remove \"?.*//\"");
+    let owned = line("owned", "OWNER", "$Principal is \"ann\"");
+    let brief = line("brief", "REMOVAL", "when no updates for 1d");
+    fs::write(cluster.dir.join("saved"), format!("{wide}\n{wide}\n{owned}\n{brief}\n")).unwrap();
+    for (import, remedy) in [
+        ("! quorate topics load $DIR/saved", "--trust-policies"),
+        ("! quorate topics load $DIR/saved --keep-existing", "--trust-policies"),
+        ("web updates --data-binary @$DIR/saved", "trust_policies=true"),
+        ("quorate topics load $DIR/saved --trust-policies", ""),
+        ("web 'updates?trust_policies=true' --data-binary @$DIR/saved", ""),
     ] {
-        assert_eq!(load(&cluster, &format!("$DIR/saved {flags}")), expected);
-        assert_eq!(topics(&cluster, "wide").len(), wide_topics);
+        let printed = run(&cluster, &format!("{WEB}{import} 2>&1"));
+        assert!(printed.contains(remedy), "{import}: {printed}");
+        let expected = if remedy.is_empty() { "brief\nowned\nwide\n" } else { "brief\n" };
+        assert_eq!(run(&cluster, "quorate topics list --read linearizable"), expected, "{import}");
         run(&cluster, "quorate topics remove '?.*//'");
     }
-    // The input stays open until the warning has appeared.
-    run(&cluster, "(cat $DIR/saved; echo; timeout 20 sh -c 'until grep -qs skip-policies $DIR/notes; do sleep 0.1; done') |
-        quorate topics load - 2>$DIR/notes");
+}
+
+/// An export without what the cluster assigns.
+fn exported(cluster: &Cluster) -> Vec<Value> {
+    let mut lines = topics(cluster, "?shop//");
+    for fields in lines.iter_mut().filter_map(Value::as_object_mut) {
+        fields.remove("event");
+        // Only a time series has headers here.
+        fields.remove("headers");
+    }
+    lines
+}
+
+#[test]
+fn every_export_restores_events_and_leaves_derived_topics_to_their_view() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    let script = r#"
+series() { quorate topics add $1 $2 --property TIME_SERIES=true --property "TIME_SERIES_RETAINED_RANGE=limit $3"; }
+series shop/empty string 10; series shop/few json 10; series shop/large string 10; series shop/many int64 5000
+quorate topics append shop/few 1 --at 2020-01-01T00:00:00Z
+quorate topics append shop/few $'{\n"a": 2}\n' --at 2020-01-02T00:00:00Z
+quorate topics append shop/few 3 --at 2020-01-02T00:00:00Z
+quorate topics edit shop/few 0 1.5
+for n in 1 2 3 4 5 6 7; do quorate topics append shop/large $n$(printf %0120000d 0); done
+quorate topics edit shop/large 1 short
+seq 2100 | sed 's|.*|{"path":"shop/many","type":"int64","value":&}|' | quorate topics load -
+quorate topics set shop/prices/lamp $' {"net":\n10}' --add json
+quorate views put net 'map ?shop/prices// to shop/net/<path(2)> as <value(/net)>'
+"#;
+    run(&cluster, script);
+    let await_net = |net| {
+        let test = format!("[ \"$(quorate topics get shop/net/lamp)\" = {net} ]");
+        run(&cluster, &format!("timeout 30 sh -c 'until {test}; do sleep 0.1; done'"));
+    };
+    await_net(10);
+    let before = exported(&cluster);
+    let events = |path: &str| {
+        let events = before.iter().filter(|line| line["topic"] == path && line["time"].is_string());
+        events.map(|line| json!([line["time"], line["value"]])).collect::<Vec<_>>()
+    };
+    let (first, second) = ("2020-01-01T00:00:00Z", "2020-01-02T00:00:00Z");
+    assert_eq!(
+        events("shop/few"),
+        [json!([first, 1.5]), json!([second, {"a": 2}]), json!([second, 3])]
+    );
+    assert_eq!((events("shop/large").len(), &events("shop/large")[1][1]), (7, &json!("short")));
+    assert!(events("shop/many").iter().map(|event| event[1].as_u64().unwrap()).eq(1..=2_100));
+    let exports = [
+        "quorate topics list '?shop//' --values --json",
+        "web 'topics?select=?shop//&values=true'",
+        // A node's directory has what was acknowledged a moment later.
+        "sleep 1; quorate state $DIR/n1 '?shop//' --json",
+    ];
+    for (number, export) in exports.iter().enumerate() {
+        run(&cluster, &format!("{WEB}{export} >$DIR/saved{number}"));
+    }
+    for (number, export) in exports.iter().enumerate() {
+        for import in ["quorate topics load ", "web updates --data-binary @"] {
+            let import = format!("{import}$DIR/saved{number}");
+            let printed = run(&cluster, &format!("{WEB}quorate topics remove '?shop//'; {import}"));
+            assert!(!printed.contains("error"), "{export}, {import}: {printed}");
+            // A repetition adds nothing.
+            run(&cluster, &format!("{WEB}{import}"));
+            await_net(10);
+            assert!(exported(&cluster) == before, "{export}, {import}");
+        }
+    }
+    run(&cluster, "quorate topics set shop/prices/lamp '{\"net\":12}'");
+    await_net(12);
+    let stale =
+        "! quorate topics list shop/few --values --json --read stale | quorate topics load - 2>&1";
+    assert!(run(&cluster, stale).contains("lacks the events"));
+}
+
+#[test]
+fn a_new_time_series_needs_a_retention_and_an_exported_one_keeps_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    let line = r#""type":"json","properties":{"TIME_SERIES":"true"},"value":1"#;
+    for add in [
+        "! quorate topics add s json --property TIME_SERIES=true".to_owned(),
+        "! quorate topics set s 1 --add json --property TIME_SERIES=true".to_owned(),
+        format!(r#"! echo '{{"path":"s",{line}}}' | quorate topics load -"#),
+        format!(r#"web updates -d '{{"path":"s",{line}}}'"#),
+    ] {
+        let printed = run(&cluster, &format!("{WEB}{add} 2>&1"));
+        assert!(
+            printed.contains("TIME_SERIES_RETAINED_RANGE") && printed.contains("limit 1000"),
+            "{printed}"
+        );
+    }
+    assert!(topics(&cluster, "s").is_empty());
+    let script = format!(
+        r#"{WEB}echo '{{"topic":"a","version":"7.0",{line}}}' | quorate topics load - >&2
+        web updates -d '{{"path":"b","version":"7.0",{line}}}' >&2
+        for path in a b; do
+            quorate topics add $path json --property TIME_SERIES=true --property 'TIME_SERIES_RETAINED_RANGE=limit 10'
+        done"#
+    );
+    assert_eq!(run(&cluster, &script), "exists\nexists\n");
+}
+
+#[test]
+fn a_doubtful_table_stops_before_anything_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    for input in ["$DIR/table", "- <$DIR/table"] {
+        let load = |table: &str| {
+            fs::write(cluster.dir.join("table"), table).unwrap();
+            run(
+                &cluster,
+                &format!("quorate topics load {input} --topic 't/{{id}}' 2>&1 || echo exit $?"),
+            )
+        };
+        for (table, flag) in [
+            ("id\tname\n0\tbulb\n1\t\"Big lamp\n2\tshade\n3\tpipe 12\"\n", "--no-quotes"),
+            ("id,price\n1,5.50\n2,6.50\n3,free\n", "--column 'price=string'"),
+        ] {
+            let printed = load(table);
+            assert!(printed.contains(flag) && printed.ends_with("exit 2\n"), "{printed}");
+            assert!(topics(&cluster, "?t//").is_empty());
+        }
+        let printed = load("id,zip\na,10117\na,10115\nb,01067\n");
+        assert!(printed.contains("acknowledged 3") && printed.contains("topics: 2"), "{printed}");
+        let zips: Vec<_> =
+            topics(&cluster, "?t//").iter().map(|it| it["value"]["zip"].clone()).collect();
+        assert_eq!(zips, ["10115", "01067"]);
+        run(&cluster, "quorate topics remove '?t//'");
+    }
 }
 
 #[test]
@@ -233,6 +371,7 @@ fn refusals_name_their_remedy() {
         (r"load <(printf 'i\xe4\n') --topic '{id}'", "--encoding windows-1252"),
         (r"load <(printf 'i\0d\0') --topic '{id}'", "--encoding utf-16le"),
         ("load code-page.csv --encoding ansi", "WHATWG"),
+        (r#"load <(echo '{"topic":"c","type":"int64","value":1}')"#, "--typed"),
         ("transact code-page.csv", "line 3 is not UTF-8"),
     ] {
         let printed = run(&cluster, &format!("! quorate topics {command} 2>&1"));
@@ -245,7 +384,8 @@ fn refusals_name_their_remedy() {
     );
     let summary = run(
         &cluster,
-        "quorate topics add s int64 --property TIME_SERIES=true; quorate topics append s 1
+        "quorate topics add s int64 --property TIME_SERIES=true --property 'TIME_SERIES_RETAINED_RANGE=last 1d'
+        quorate topics append s 1
         quorate topics get s --json | quorate topics load -",
     );
     assert!(summary.contains("the cluster assigns them: id, time series headers"), "{summary}");

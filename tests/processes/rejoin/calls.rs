@@ -39,7 +39,11 @@ fn ends<'a, T: 'a, E: Display + 'a>(
 async fn call_everything(client: &Client, config: &ClientConfig, round: usize) -> Vec<String> {
     let at = TopicPath::parse("a").unwrap();
     let handled = format!("handled/{round}");
-    let series = Specification::new(TopicType::Int64, [("TIME_SERIES", "true")]).unwrap();
+    let series = Specification::new(
+        TopicType::Int64,
+        [("TIME_SERIES", "true"), ("TIME_SERIES_RETAINED_RANGE", "limit 10")],
+    )
+    .unwrap();
     let (nobody, close) = ([SessionId(5)], SessionControl::Close);
     let all = || Fetch { selector: "?.*//".to_owned(), ..Fetch::default() };
     let request = async {

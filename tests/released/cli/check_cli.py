@@ -104,7 +104,17 @@ def topics(run: Commands) -> None:
     run("list json", "topics", "list", "?a//", "--values", "--json")
     run("list an illegal selector", "topics", "list", "?a(/")
     run("history", "topics", "history", "a/lamp", "--oldest-first", "--limit", "5", "--json")
-    run("add a series", "topics", "add", "a/noise", "double", "--property", "TIME_SERIES=true")
+    run(
+        "add a series",
+        "topics",
+        "add",
+        "a/noise",
+        "double",
+        "--property",
+        "TIME_SERIES=true",
+        "--property",
+        "TIME_SERIES_RETAINED_RANGE=limit 10",
+    )
     run("append", "topics", "append", "a/noise", "41.5", "--at", "2020-01-01T00:00:00Z", "--json")
     run("append too early", "topics", "append", "a/noise", "41.5", "--at", "2019-01-01T00:00:00Z")
     run("edit", "topics", "edit", "a/noise", "0", "40.5", "--json")
@@ -132,7 +142,7 @@ def transactions(run: Commands) -> None:
 
 def loading(run: Commands) -> None:
     typed = '{"topic":"typed/1","type":"int64","value":%d,"properties":{"CONFLATION":"off"}}\n'
-    run("load typed", "topics", "load", "-", "--typed", "--skip-policies", "--json", text=typed % 1)
+    run("load typed", "topics", "load", "-", "--typed", "--json", text=typed % 1)
     run("load keeping", "topics", "load", "-", "--typed", "--keep-existing", "--json", text=typed % 2)
     run("get a kept topic", "topics", "get", "typed/1", exact=True)
     table = os.path.join(run.scratch, "table.csv")

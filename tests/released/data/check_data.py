@@ -290,7 +290,7 @@ def restored(compare: Comparison, program: str, scratch: str, port: int, name: s
         # The sessions end with their wills, which the releases wrongly dropped.
         wills = [path for path in ("a/state", "b/state") if path in topics]
         wait("the wills", lambda: all(cluster.run("topics", "get", path).strip() == "offline" for path in wills))
-        found = collect.by("topic", cluster.json("topics", "list", "--values"))
+        found = collect.topics_of(cluster.json("topics", "list", "--values"))
         for path in wills:
             topics[path] = {**topics[path], "value": "offline", "version": found[path]["version"]}
         compare.equal(f"{name}.backup", topics, found)
@@ -342,14 +342,14 @@ def three(
             writes(compare, cluster, root, expected["three"])
         links(compare, cluster, single)
         say("written")
-        before = collect.by("topic", cluster.json("topics", "list", "--values"))
+        before = collect.topics_of(cluster.json("topics", "list", "--values"))
         compare.equal("exit codes", {name: 0 for name in cluster.names}, cluster.stop())
         for name in reversed(order):
             cluster.start(name)
             time.sleep(0.3)
         cluster.ready()
         await_newest_level(cluster)
-        compare.equal("after another restart", before, collect.by("topic", cluster.json("topics", "list", "--values")))
+        compare.equal("after another restart", before, collect.topics_of(cluster.json("topics", "list", "--values")))
         compare.that("equal states", len(cluster.hashes()) == 1)
         say("restarted")
         cluster.stop()

@@ -21,6 +21,11 @@ def by(key: str, objects: list[Json]) -> dict[str, Json]:
     return {object[key]: object for object in objects}
 
 
+def topics_of(export: list[Json]) -> dict[str, Json]:
+    """The topics of an export by their paths, without the lines of events."""
+    return by("topic", [line for line in export if "event" not in line])
+
+
 def all_of(cluster: Cluster) -> dict[str, Json]:
     def call(*arguments: str) -> Call:
         return (cluster.json, *arguments)
@@ -84,7 +89,7 @@ def all_of(cluster: Cluster) -> dict[str, Json]:
         calls[name] = call(*arguments)
     found = each(calls)
     found["sessions"] = by("session", detached)
-    found["topics"] = by("topic", found["topics"])
+    found["topics"] = topics_of(found["topics"])
     status = cluster.status()
     found["cluster"] = {key: status[key] for key in ("cluster_id", "lineage", "feature_level")}
     found["members"] = {
@@ -100,7 +105,7 @@ def local_of(cluster: Cluster) -> dict[str, Json]:
     for name in cluster.names:
         profile = f"{cluster.directory}/{name}.toml"
         found[name] = {
-            "topics": by("topic", cluster.json("topics", "list", "--values", profile=profile)),
+            "topics": topics_of(cluster.json("topics", "list", "--values", profile=profile)),
             "history": cluster.json("topics", "history", "tmp", "--oldest-first", profile=profile, code=None),
         }
     return found

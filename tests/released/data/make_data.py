@@ -88,6 +88,8 @@ def topics(session: wire.Session, root: str) -> None:
     numbers = []
 
     def set_topic(path: str, kind: str, value: Json, **properties: str) -> None:
+        if properties.get("TIME_SERIES") == "true":
+            properties["TIME_SERIES_RETAINED_RANGE"] = "limit 10"
         line = {"path": path, "specification": {"type": kind, "properties": properties}}
         if kind == "json":  # the text is kept byte for byte, so it is not parsed here
             text = json.dumps({"set_topic": {**line, "value": {"json": "VALUE"}}})
@@ -502,7 +504,16 @@ def single_node(program: str, scratch: str, port: int) -> Cluster:
     cluster.ready()
     for path, value in [("prices/gold", '{"bid":1943,"ask":1944}'), ("prices/silver", '{"bid":23,"ask":24}')]:
         cluster.run("topics", "set", path, value, "--add", "json")
-    cluster.run("topics", "add", "prices/series", "int64", "--property", "TIME_SERIES=true")
+    cluster.run(
+        "topics",
+        "add",
+        "prices/series",
+        "int64",
+        "--property",
+        "TIME_SERIES=true",
+        "--property",
+        "TIME_SERIES_RETAINED_RANGE=limit 10",
+    )
     cluster.run("topics", "append", "prices/series", "7")
     say("a single node")
     return cluster

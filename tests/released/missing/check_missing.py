@@ -70,7 +70,7 @@ class Upgrade:
 
     def serves(self, when: str) -> None:
         self.cluster.ready()
-        listed = self.cluster.json("topics", "list", "--values")
+        listed = [line for line in self.cluster.json("topics", "list", "--values") if "event" not in line]
         found = {topic["topic"]: topic for topic in listed if not topic["topic"].startswith(UNLISTED)}
         self.equal(f"further topics {when}", set(), set(found) - set(self.topics))
         for path, topic in self.topics.items():

@@ -43,7 +43,7 @@ async def messages(client: quorate.Client) -> None:
 
 async def keys(client: quorate.Client) -> None:
     key = str(uuid.uuid4())
-    await client.add("py/signups", properties={"TIME_SERIES": "true"})
+    await client.add("py/signups", properties={"TIME_SERIES": "true", "TIME_SERIES_RETAINED_RANGE": "limit 100"})
     equal([(await client.append("py/signups", "ann", idempotency_key=key)).sequence for _ in range(2)], [0, 0])
     await refused(326, client.append("py/signups", "bob", idempotency_key=key))
 

@@ -134,7 +134,16 @@ set "{root}-WORKER" path "{root}/result" permissions [READ_TOPIC UPDATE_TOPIC MO
     def keys(self) -> list[Json]:
         """Writes with idempotency keys, and their first answers."""
         series = f"{self.root}/keyed/series"
-        self.cluster.run("topics", "add", series, "json", "--property", "TIME_SERIES=true")
+        self.cluster.run(
+            "topics",
+            "add",
+            series,
+            "json",
+            "--property",
+            "TIME_SERIES=true",
+            "--property",
+            "TIME_SERIES_RETAINED_RANGE=limit 10",
+        )
         self.put("keyed")
         # A repetition needs the same body, and the record sorts the keys of its objects.
         order = {"ifMissing": True, "set": f"{self.root}/keyed/order", "value": 1}

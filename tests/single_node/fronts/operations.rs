@@ -20,7 +20,11 @@ async fn operations_need_the_same_permissions_on_every_front() {
     let node = Node::start().await;
     let admin = node.client().await;
     admin.add_topic("t/a", TopicType::Int64).await.unwrap();
-    let series = Specification::new(TopicType::Int64, [("TIME_SERIES", "true")]).unwrap();
+    let series = Specification::new(
+        TopicType::Int64,
+        [("TIME_SERIES", "true"), ("TIME_SERIES_RETAINED_RANGE", "limit 10")],
+    )
+    .unwrap();
     admin.add_topic("t/s", series).await.unwrap();
     let rules = "set roles for named sessions []\nadd principal \"ann\" \"secret\" [\"R\"]";
     apply(&admin, rules).await;

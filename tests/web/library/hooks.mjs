@@ -119,7 +119,7 @@ test('a position is rendered as a whole, and an expired session is replaced', as
 test('with renewSession, the hooks keep their values and presence moves to the new session', async (t) => {
   const { relay, admin, expire, options } = await behindRelay(t);
   await admin.set('hooked/count', 1);
-  for (const value of 'abc') await admin.set('hooked/series', value, { properties: { TIME_SERIES: 'true' } });
+  for (const value of 'abc') await admin.set('hooked/series', value, { properties: { TIME_SERIES: 'true', TIME_SERIES_RETAINED_RANGE: 'limit 100' } });
   const page = render(t, { url, ...options }, () => ({
     count: useTopic('hooked/count').value,
     series: useSeries('hooked/series', { last: 2 }),

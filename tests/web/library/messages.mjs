@@ -25,7 +25,7 @@ test('equal messages all arrive, and leave no topic', async (t) => {
 
 test('a write with a key is applied once, whichever session repeats it', async (t) => {
   const [first, second] = await Promise.all([open(t), open(t)]);
-  await first.add('once/series', { properties: { TIME_SERIES: 'true' } });
+  await first.add('once/series', { properties: { TIME_SERIES: 'true', TIME_SERIES_RETAINED_RANGE: 'limit 100' } });
   const events = await collect(first, '?once/');
   const calls = { set: ['once/set', 1], append: ['once/series', 2], edit: ['once/series', 0, 3], publish: ['once/sent', 4], transact: [[{ set: 'once/set', value: 5 }]] };
   for (const [name, given] of Object.entries(calls)) {

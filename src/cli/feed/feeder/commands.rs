@@ -5,17 +5,17 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::Context as _;
 
-use super::{Feeder, Policies, Sent, value_of};
+use super::{Feeder, Sent, value_of};
 use crate::feed::backlog::Ordinal;
 use crate::feed::findings::Subject;
 use crate::feed::{Change, Update};
-use crate::output;
 use crate::profile::attended;
 use quorate_client::{
     Answered, ConstraintNode, Detail, ErrorCode, ReadLevel, RequestError, SeriesAnchor,
     SeriesQuery, SeriesRange, SeriesSpan, SetTopic, Target, TimeSeriesRead, Value,
 };
 use quorate_domain::removal::RemovalPolicy;
+use quorate_domain::topic::json::export::{SeriesEnd, borrowed_rights};
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::Specification;
 
@@ -25,7 +25,7 @@ pub(super) struct Known {
     pub(super) target: Target,
     /// Whether the addition has created the topic; none until it is answered.
     is_new: Option<bool>,
-    /// Whether all its lines are skipped because of its removal policy.
+    /// Whether all its lines are skipped because its properties are not trusted.
     pub(super) is_skipped: bool,
     /// Of the properties in its first line.
     fingerprint: Option<u64>,
@@ -43,12 +43,28 @@ pub(super) enum Command {
     Append,
 }
 
-/// The end that a time series had before the load. Events up to there are skipped, so a load can be repeated.
+/// Refused topics that an error lists.
+const UNTRUSTED_SHOWN: usize = 20;
+
+/// The topics that were refused because their properties would use the rights of this session. They do not stop the
+/// load, or one user's topic could keep everybody's from being restored.
 #[derive(Default)]
-pub(super) struct SeriesEnd {
-    time_ms: u64,
-    /// The events at this time that the input has not repeated yet.
-    events: u64,
+pub(super) struct Untrusted {
+    count: usize,
+    shown: Vec<String>,
+}
+
+impl Untrusted {
+    pub(super) fn outcome(&self) -> anyhow::Result<()> {
+        let Self { count, shown } = self;
+        anyhow::ensure!(
+            *count == 0,
+            "topics that were not loaded: {count}; check their properties, and if you trust all of them, load them \
+             with --trust-policies\n  {}",
+            shown.join("\n  ")
+        );
+        Ok(())
+    }
 }
 
 impl Feeder {
@@ -57,7 +73,10 @@ impl Feeder {
         let (topic, fingerprint) = (&update.topic, fingerprint(update));
         if let Some(known) = self.known.get(topic) {
             if fingerprint.is_some() && fingerprint != known.fingerprint {
-                self.options.findings.add(Subject::OtherSpecification, update.line, topic.as_str());
+                anyhow::bail!(
+                    "line {}: an earlier line has other properties for {topic}; give a topic's properties in its first line",
+                    update.line
+                );
             }
             if update.change == Change::Add {
                 self.backlog.acknowledge(ordinal);
@@ -66,25 +85,23 @@ impl Feeder {
         }
         // In one session the addition is applied before the update that follows it.
         let target = Target::Path(topic.clone());
-        if let Some(subject) = self.policy_finding(update) {
-            // The policy can act long before the load ends.
-            if subject == Subject::Policy && !self.options.findings.has(&subject) {
-                output::note(format!(
-                    "warning: line {}: {topic} has a policy that removes other topics, and it will act with your roles; \
-                     if you do not trust it, remove that topic now, and load with --skip-policies",
-                    update.line
-                ));
+        let own = update.specification.as_deref();
+        let untrusted = own.filter(|_| !self.options.trusts_policies);
+        if let Some(reason) = untrusted.and_then(|own| borrowed_rights(&own.properties())) {
+            self.untrusted.count += 1;
+            if self.untrusted.shown.len() < UNTRUSTED_SHOWN {
+                let path = crate::output::visible(topic.as_str());
+                self.untrusted.shown.push(format!("line {}: {path}: {reason}", update.line));
             }
-            self.options.findings.add(subject.clone(), update.line, topic.as_str());
-            if subject == Subject::SkippedPolicy {
-                // Its later lines are skipped like those of an existing topic.
-                self.known.insert(
-                    topic.clone(),
-                    Known { target, is_new: Some(false), is_skipped: true, fingerprint },
-                );
-                self.backlog.acknowledge(ordinal);
-                return Ok(false);
-            }
+            // Its later lines are skipped like those of an existing topic.
+            let known = Known { target, is_new: Some(false), is_skipped: true, fingerprint };
+            self.known.insert(topic.clone(), known);
+            self.backlog.acknowledge(ordinal);
+            return Ok(false);
+        }
+        let policy = own.and_then(|own| RemovalPolicy::parse(own.removal()?).ok());
+        if policy.is_some_and(|policy| policy.depends_on_own_sessions()) {
+            self.options.findings.add(Subject::SessionPolicy, update.line, topic.as_str());
         }
         let usual = &self.options.specification;
         let specification = match &update.specification {
@@ -119,18 +136,7 @@ impl Feeder {
         Ok(command == Command::Prepare)
     }
 
-    /// A removal policy refers to the session that adds its topic, and has that session's roles. Loaded by an
-    /// administrator, a user's policy could remove topics that the user may not remove.
-    fn policy_finding(&self, update: &Update) -> Option<Subject> {
-        let policy = RemovalPolicy::parse(update.specification.as_ref()?.removal()?).ok()?;
-        match policy.target().is_some() && self.options.policies != Policies::Trust {
-            true if self.options.policies == Policies::Skip => Some(Subject::SkippedPolicy),
-            true => Some(Subject::Policy),
-            false => policy.depends_on_own_sessions().then_some(Subject::SessionPolicy),
-        }
-    }
-
-    /// Whether the lines of a topic are skipped because it existed before the load, or because of its policy.
+    /// Whether the lines of a topic are skipped because it existed before the load, or because of its properties.
     pub(super) async fn is_kept(&mut self, topic: &TopicPath) -> anyhow::Result<bool> {
         if !self.options.keeps_existing {
             return Ok(self.known.get(topic).is_some_and(|known| known.is_skipped));
@@ -173,10 +179,7 @@ impl Feeder {
             })?;
             self.series.insert(topic.clone(), end);
         }
-        if let Some(end) = self.series.get_mut(topic)
-            && (time_ms < end.time_ms || time_ms == end.time_ms && end.events > 0)
-        {
-            end.events -= u64::from(time_ms == end.time_ms);
+        if self.series.get_mut(topic).is_some_and(|end| end.covers(time_ms)) {
             self.options.findings.add(Subject::EarlierEvent, *line, topic.as_str());
             self.backlog.acknowledge(ordinal);
             return Ok(());
@@ -205,8 +208,8 @@ impl Feeder {
         Ok(SeriesEnd { time_ms: event.timestamp_ms, events })
     }
 
-    /// Handles the answer to a command. A topic that exists with another specification is no error: it is updated by
-    /// path, and its updates are refused if they do not fit its type.
+    /// Handles the answer to a command. A topic that exists with another specification is an error only if its line
+    /// has properties. Otherwise it is updated by path, and its updates are refused if they do not fit its type.
     pub(super) fn learn(
         &mut self,
         command: Command,
@@ -260,7 +263,14 @@ impl Feeder {
         }
         if self.options.keeps_existing && known.is_new == Some(false) {
             self.options.findings.add(Subject::Existing, line, path.as_str());
-        } else if answered.is_none() && (known.fingerprint.is_some() || command == Command::Add) {
+        } else if answered.is_none() && known.fingerprint.is_some() {
+            self.refused.get_or_insert_with(|| {
+                anyhow::anyhow!(
+                    "line {line}: {path} exists with another type or other properties, which a load cannot change; \
+                     remove the topic first, or pass --keep-existing to leave existing topics as they are"
+                )
+            });
+        } else if answered.is_none() && command == Command::Add {
             self.options.findings.add(Subject::OtherSpecification, line, path.as_str());
         }
     }

@@ -17,13 +17,14 @@ use crate::profile::attended;
 use quorate_client::{
     Acknowledgement, Acknowledgements, Client, ErrorCode, Pending, Publisher, Value,
 };
+use quorate_domain::topic::json::export::SeriesEnd;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::Specification;
 use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
-use self::commands::{Command, Known, SeriesEnd};
+use self::commands::{Command, Known, Untrusted};
 use super::backlog::{Backlog, Gap, Ordinal};
 use super::pace::Pace;
 use super::tally::Tally;
@@ -32,14 +33,6 @@ use super::{Change, Findings, Update};
 
 /// Updates that are read before they are sent.
 const READ_AHEAD: usize = 1_024;
-
-/// What happens to a topic whose removal policy would act on other topics with the roles of this session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Policies {
-    Warn,
-    Skip,
-    Trust,
-}
 
 /// How updates are sent.
 #[derive(Debug, Clone)]
@@ -54,7 +47,8 @@ pub(crate) struct FeedOptions {
     pub(crate) patience: Duration,
     /// Whether the lines of topics that exist already are skipped.
     pub(crate) keeps_existing: bool,
-    pub(crate) policies: Policies,
+    /// Whether topics are added even if their properties use the rights of this session.
+    pub(crate) trusts_policies: bool,
     /// Collects the lines that are skipped, or applied in part.
     pub(crate) findings: Findings,
 }
@@ -70,6 +64,7 @@ pub(crate) struct Feeder {
     known: BTreeMap<TopicPath, Known>,
     series: BTreeMap<TopicPath, SeriesEnd>,
     older: older_events::Collected,
+    untrusted: Untrusted,
     /// Commands that have not been answered.
     commands: VecDeque<(Command, Sent, Pending)>,
     removed: u64,
@@ -109,6 +104,7 @@ impl Feeder {
             known: BTreeMap::new(),
             series: BTreeMap::new(),
             older: older_events::Collected::default(),
+            untrusted: Untrusted::default(),
             commands: VecDeque::new(),
             removed: 0,
             topics: 0,
@@ -136,7 +132,8 @@ impl Feeder {
         let fed = self.feed(read_ahead(updates)?).await;
         self.settle().await?;
         fed?;
-        self.prepend_older().await
+        self.prepend_older().await?;
+        self.untrusted.outcome()
     }
 
     /// Waits for the answers to what has been sent, also after [`run`](Self::run) was given up.

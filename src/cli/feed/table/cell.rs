@@ -1,13 +1,14 @@
 //! Cells of a table as JSON.
 //!
-//! A table does not say what its cells mean. Unless the user specifies a column's type, only what can mean nothing else
-//! becomes a number. Everything else stays text, and is classified so that the load can report it.
+//! A table does not say what its cells mean. Unless the user specifies a column's type, each cell is classified, and the
+//! column's cells decide together.
 
 use clap::ValueEnum;
 use serde_json::Value;
 
-use super::number::{DecimalMark, Number, resembles_number};
-use crate::feed::findings::Inferred;
+use super::number::{
+    DecimalMark, Number, may_be_address_or_list, resembles_number, shows_thousands,
+};
 
 /// How pandas, R, databases and spreadsheets write a missing value.
 const MISSING: [&str; 9] = ["NA", "N/A", "#N/A", "<NA>", "NaN", "null", "None", "\\N", "-"];
@@ -54,11 +55,11 @@ pub(super) enum Decimal {
 pub(crate) enum CellProblem {
     #[error(
         "is ambiguous, because its separator may mark decimals or thousands: add --decimal point, \
-         --decimal comma or --text"
+         --decimal comma, or --column NAME=string"
     )]
     Ambiguous,
     #[error(
-        "has a decimal comma: add --decimal comma to load it as a number, or --text to keep it as a string"
+        "has a decimal comma: add --decimal comma to load it as a number, or --column NAME=string to keep it as a string"
     )]
     DecimalComma,
     #[error(
@@ -68,6 +69,33 @@ pub(crate) enum CellProblem {
     NoNumber,
     #[error("is not true, false, 1 or 0: correct the cell, or give the column the type string")]
     NoBoolean,
+    #[error(
+        "has another decimal separator than --decimal says: correct the option or the cell, or pass --column NAME=string"
+    )]
+    OtherMark,
+    #[error("is a number among true and false: pass --column NAME=boolean or --column NAME=string")]
+    AmongBooleans,
+}
+
+/// What a cell says about the type of its column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It can mean nothing else.
+    Number {
+        has_thousands: bool,
+    },
+    /// It is a number if its separator is known.
+    Unclear(CellProblem),
+    /// Digits that a number would not keep, such as `01067`.
+    Code,
+    /// An address, a list or a number with thousands separators, such as `101,102,103`.
+    Grouped,
+    /// Such as `+49` or `12%`.
+    LikeNumber,
+    Boolean,
+    /// Such as `NA`, which fits every column.
+    Missing,
+    Text,
 }
 
 /// A cell of a column whose type was specified.
@@ -93,23 +121,25 @@ pub(super) fn typed(
     }
 }
 
-/// A cell of any other column, trimmed and not empty.
-///
-/// # Errors
-/// [`CellProblem::Ambiguous`] or [`CellProblem::DecimalComma`].
-pub(super) fn inferred(cell: &str, decimal: Decimal) -> Result<(String, Inferred), CellProblem> {
-    let inferred = match number(cell, decimal, |number| number.is_certain) {
-        Ok(Some(number)) => return Ok((number.json, Inferred::Number)),
-        Err(problem) if decimal == Decimal::Unknown && cell.matches(',').count() < 2 => {
-            return Err(problem);
+/// Classifies a cell that is trimmed and not empty.
+pub(super) fn kind(cell: &str, decimal: Decimal) -> Kind {
+    if may_be_address_or_list(cell) {
+        let is_number = matches!(number(cell, decimal, |_| true), Ok(Some(_)));
+        return if is_number { Kind::Grouped } else { Kind::LikeNumber };
+    }
+    let is_certain = |mark| Number::parse(cell, mark).is_some_and(|number| number.is_certain);
+    match number(cell, decimal, |number| number.is_certain) {
+        Ok(Some(number)) => Kind::Number { has_thousands: shows_thousands(cell, &number.json) },
+        Err(problem) => Kind::Unclear(problem),
+        _ if is_certain(DecimalMark::Point) || is_certain(DecimalMark::Comma) => {
+            Kind::Unclear(CellProblem::OtherMark)
         }
-        // Digits with commas may also be a list.
-        _ if resembles_number(cell) => Inferred::LikeNumber,
-        _ if is_one_of(cell, &["true", "false"]) => Inferred::LikeBoolean,
-        _ if is_one_of(cell, &MISSING) => Inferred::LikeNull,
-        _ => Inferred::Text,
-    };
-    Ok((Value::from(cell).to_string(), inferred))
+        _ if cell.bytes().all(|byte| byte.is_ascii_digit()) => Kind::Code,
+        _ if resembles_number(cell) => Kind::LikeNumber,
+        _ if is_one_of(cell, &["true", "false"]) => Kind::Boolean,
+        _ if is_one_of(cell, &MISSING) => Kind::Missing,
+        _ => Kind::Text,
+    }
 }
 
 /// The number in a cell, if `is_wanted` accepts its form.
@@ -148,11 +178,19 @@ mod tests {
     const POINT: Decimal = Decimal::Specified(DecimalMark::Point);
     const COMMA: Decimal = Decimal::Specified(DecimalMark::Comma);
 
+    /// The JSON of a cell that can only be a number.
+    fn inferred(cell: &str, decimal: Decimal) -> Result<String, Kind> {
+        match kind(cell, decimal) {
+            Kind::Number { .. } => Ok(typed(cell, CellType::Number, decimal).unwrap()),
+            other => Err(other),
+        }
+    }
+
     #[test]
     fn numbers_keep_their_digits() {
         let cells = "0 -0.5 1.50 123456789012345 0.30000000000000004 1e-05 1E+20 1.234E+05 5e-324 1234567890123456.0";
         for cell in cells.split(' ') {
-            let expected = Ok((cell.to_owned(), Inferred::Number));
+            let expected = Ok(cell.to_owned());
             for decimal in [POINT, Decimal::ProbablyPoint, Decimal::Unknown] {
                 assert_eq!(inferred(cell, decimal), expected);
             }
@@ -161,22 +199,19 @@ mod tests {
     }
 
     #[test]
-    fn other_cells_stay_text_and_are_classified() {
+    fn other_cells_are_classified() {
         for (cells, expected) in [
-            (
-                "007|+49|12E3|1,5|1,234|100,200,300|.5|5.|1234567890123456|123 456",
-                Inferred::LikeNumber,
-            ),
-            ("12%|$5.00|5,50 €|(5)|5-|USD 5|5 kg|-inf|12,34,567.5|'5|٣|１２", Inferred::LikeNumber),
-            ("True|FALSE", Inferred::LikeBoolean),
-            ("NaN|#N/A|-", Inferred::LikeNull),
-            ("2024-01-02|01.02.2024|12:30|1.2.3|x y|A 1|e|.|1e+999", Inferred::Text),
+            ("007|1234567890123456", Kind::Code),
+            ("+49|12E3|100,200,300|.5|5.|123 456", Kind::LikeNumber),
+            ("12%|$5.00|5,50 €|(5)|5-|USD 5|5 kg|-inf|12,34,567.5|'5|٣|１２", Kind::LikeNumber),
+            ("1,5", Kind::Unclear(CellProblem::DecimalComma)),
+            ("1,234", Kind::Unclear(CellProblem::Ambiguous)),
+            ("True|FALSE", Kind::Boolean),
+            ("NaN|#N/A|-", Kind::Missing),
+            ("2024-01-02|01.02.2024|12:30|1.2.3|x y|A 1|e|.|1e+999|a,b", Kind::Text),
         ] {
             for cell in cells.split('|') {
-                assert_eq!(
-                    inferred(cell, Decimal::ProbablyPoint),
-                    Ok((Value::from(cell).to_string(), expected))
-                );
+                assert_eq!(kind(cell, Decimal::ProbablyPoint), expected, "{cell}");
             }
         }
     }
@@ -190,18 +225,24 @@ mod tests {
             ("1.234.567,80", COMMA, "1234567.80"),
             ("−1\u{202f}234,5", COMMA, "-1234.5"),
             ("1,234.50", Decimal::Unknown, "1234.50"),
-            ("1.5", COMMA, "\"1.5\""),
-            ("1,2,3", COMMA, "\"1,2,3\""),
-            ("a,b", Decimal::Unknown, "\"a,b\""),
         ] {
-            assert_eq!(inferred(cell, decimal).unwrap().0, expected, "{cell}");
+            assert_eq!(inferred(cell, decimal).unwrap(), expected, "{cell}");
         }
         for cell in ["1,5", "-1.234,5", "1,5e-05"] {
-            assert_eq!(inferred(cell, Decimal::Unknown), Err(CellProblem::DecimalComma), "{cell}");
+            assert_eq!(
+                inferred(cell, Decimal::Unknown),
+                Err(Kind::Unclear(CellProblem::DecimalComma)),
+                "{cell}"
+            );
         }
         for cell in ["1.234", "1,234"] {
-            assert_eq!(inferred(cell, Decimal::Unknown), Err(CellProblem::Ambiguous), "{cell}");
+            assert_eq!(
+                inferred(cell, Decimal::Unknown),
+                Err(Kind::Unclear(CellProblem::Ambiguous)),
+                "{cell}"
+            );
         }
+        assert_eq!(kind("1.5", COMMA), Kind::Unclear(CellProblem::OtherMark));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tables as spreadsheets save them: each row is a JSON object, whose topic is named by its cells.
 
 mod cell;
+mod column;
 mod csv;
 mod head;
 mod lines;
@@ -9,18 +10,17 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
 use std::io::BufRead;
 
 use serde_json::Value;
 
 use self::cell::{CellProblem, CellType, Decimal};
+use self::column::{Census, Reading};
 use self::csv::{Row, Rows};
 use self::head::{Head, place};
 use self::lines::Lines;
-use self::number::{may_be_address_or_list, shows_thousands};
 use self::template::PathProblem;
-use super::findings::{Findings, Inferred, Subject};
+use super::findings::{Findings, Subject};
 use super::{LINE_BYTES_MAX, ReadOptions};
 use quorate_domain::topic::path::TopicPath;
 
@@ -38,6 +38,8 @@ pub(crate) struct TableOptions {
     pub(crate) columns: Vec<TypedColumn>,
     /// False if quotes are ordinary characters.
     pub(crate) has_quotes: bool,
+    /// Whether a quoted cell may have lines that look like rows.
+    pub(crate) is_multiline: bool,
     /// The cells of all other columns are strings.
     pub(crate) is_text: bool,
     /// How numbers are written.
@@ -100,6 +102,27 @@ pub(crate) enum TableProblem {
         /// Its text.
         cell: String,
     },
+    /// A column of numbers with a cell that is none.
+    #[error(
+        "column {column:?} has both {cell:?} and numbers such as {number} in line {number_line}: correct the cell, or \
+         choose the type with --column '{column}=string' or --column '{column}=number'"
+    )]
+    Mixed {
+        /// Which.
+        column: String,
+        /// The first cell that is no number.
+        cell: String,
+        /// The first cell that is one.
+        number: String,
+        /// Its line.
+        number_line: u64,
+    },
+    /// Two stray quotes can join rows into valid CSV.
+    #[error(
+        "quotes join lines that look like separate rows: if the quotes are part of the text, pass --no-quotes; if the \
+         cell really has several lines, pass --multiline"
+    )]
+    MergedRows,
     /// The topic of a row.
     #[error("{0}")]
     Path(#[from] PathProblem),
@@ -114,19 +137,12 @@ pub(super) struct Table {
     head: Head,
     /// One for each column.
     readings: Vec<Reading>,
-    /// For each column, whether it has had a number with thousands separators.
-    has_thousands: Vec<Cell<bool>>,
+    is_multiline: bool,
+    /// Whether the user has said how an unnamed first column is used.
+    is_index_chosen: bool,
     template: Template,
     decimal: Decimal,
     findings: Findings,
-}
-
-/// How the cells of a column are read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reading {
-    Inferred,
-    Typed(CellType),
-    Ignored,
 }
 
 /// A row as an update.
@@ -148,7 +164,8 @@ impl Table {
         options: TableOptions,
         ReadOptions { ignored, findings, .. }: &ReadOptions,
     ) -> Result<Self, (u64, TableProblem)> {
-        let TableOptions { template, columns, has_quotes, is_text, decimal } = options;
+        let TableOptions { template, columns, has_quotes, is_multiline, is_text, decimal } =
+            options;
         let mut lines = Lines::new(text);
         let head = Head::find(&mut lines, &template, has_quotes)?;
         let mut names: Vec<&String> = head.names().collect();
@@ -156,11 +173,19 @@ impl Table {
         if let Some([name, _]) = names.array_windows().find(|[one, other]| one == other) {
             return Err((head.line, TableProblem::SameName { column: (*name).clone() }));
         }
-        if head.dialect.may_hide_rows(&head.columns, names.len()) {
-            findings.add(Subject::MergedRows, head.line, "");
+        if !is_multiline && head.dialect.may_hide_rows(&head.columns, names.len()) {
+            return Err((head.line, TableProblem::MergedRows));
         }
-        let usual = if is_text { Reading::Typed(CellType::String) } else { Reading::Inferred };
-        let mut readings = vec![usual; head.columns.len()];
+        let usual = if is_text { Reading::Typed(CellType::String) } else { Reading::Undecided };
+        // A column without a name has no cells.
+        let unless_unnamed = |name: &String| if name.is_empty() { Reading::Text } else { usual };
+        let mut readings: Vec<_> = head.columns.iter().map(unless_unnamed).collect();
+        let is_index_chosen = is_text
+            || columns
+                .iter()
+                .map(|column| column.name.as_str())
+                .chain(template.columns())
+                .any(|name| place(&head.columns, name) == Some(0));
         let typed = columns
             .iter()
             .map(|column| ("--column", &column.name, Reading::Typed(column.cell_type)));
@@ -179,9 +204,55 @@ impl Table {
             None => Decimal::Unknown,
         };
         let rows = Rows::new(lines, head.dialect);
-        let has_thousands = vec![Cell::new(false); readings.len()];
         let findings = findings.clone();
-        Ok(Self { rows, head, readings, has_thousands, template, decimal, findings })
+        Ok(Self {
+            rows,
+            head,
+            readings,
+            is_multiline,
+            is_index_chosen,
+            template,
+            decimal,
+            findings,
+        })
+    }
+
+    /// Reads and checks all rows of `ahead`, and returns a reader of `text`, the same table, whose columns have their types.
+    ///
+    /// # Errors
+    /// [`TableProblem`], and the line.
+    pub(super) fn surveyed(
+        ahead: Box<dyn BufRead + Send>,
+        text: Box<dyn BufRead + Send>,
+        options: &TableOptions,
+        read: &ReadOptions,
+    ) -> Result<Self, (u64, TableProblem)> {
+        let mut table = Self::open(text, options.clone(), read)?;
+        Self::open(ahead, options.clone(), read)?.survey(&mut table)?;
+        Ok(table)
+    }
+
+    fn survey(mut self, again: &mut Self) -> Result<(), (u64, TableProblem)> {
+        let mut censuses: Vec<_> = self.readings.iter().map(|_| Census::default()).collect();
+        // The second reader reports the findings.
+        self.findings = Findings::default();
+        while let Some(row) = self.next_row()? {
+            self.update(&row).map_err(|problem| (row.line, problem))?;
+            for ((census, reading), cell) in censuses.iter_mut().zip(&self.readings).zip(&row.cells)
+            {
+                if *reading == Reading::Undecided && !cell.trim().is_empty() {
+                    census.add(cell.trim(), row.line, self.decimal);
+                }
+            }
+        }
+        for ((census, reading), column) in
+            censuses.into_iter().zip(&mut again.readings).zip(&self.head.columns)
+        {
+            if *reading == Reading::Undecided {
+                *reading = census.decide(column)?;
+            }
+        }
+        Ok(())
     }
 
     /// The next row that is not empty; none after the last.
@@ -189,11 +260,15 @@ impl Table {
     /// # Errors
     /// [`TableProblem`], and the line.
     pub(super) fn next(&mut self) -> Result<Option<TableRow>, (u64, TableProblem)> {
+        let Some(row) = self.next_row()? else { return Ok(None) };
+        self.update(&row).map(Some).map_err(|problem| (row.line, problem))
+    }
+
+    fn next_row(&mut self) -> Result<Option<Row>, (u64, TableProblem)> {
         loop {
             let row = self.rows.next().map_err(|(line, problem)| (line, problem.into()))?;
-            let Some(row) = row else { return Ok(None) };
-            if !row.is_blank() {
-                return self.update(&row).map(Some).map_err(|problem| (row.line, problem));
+            if !row.as_ref().is_some_and(Row::is_blank) {
+                return Ok(row);
             }
         }
     }
@@ -205,8 +280,8 @@ impl Table {
             let (cells, delimiter) = (row.cells.len(), char::from(self.head.dialect.delimiter));
             return Err(TableProblem::Width { cells, columns, delimiter });
         }
-        if self.head.dialect.may_hide_rows(&row.cells, columns) {
-            self.findings.add(Subject::MergedRows, row.line, "");
+        if !self.is_multiline && self.head.dialect.may_hide_rows(&row.cells, columns) {
+            return Err(TableProblem::MergedRows);
         }
         let cell = |name: &str| row.cells.get(place(&self.head.columns, name)?).map(String::as_str);
         let topic = self.template.path(cell)?;
@@ -220,15 +295,13 @@ impl Table {
             if column.is_empty() {
                 return Err(TableProblem::NoName { cell: cell.clone(), number: at + 1 });
             }
-            if is_index
-                && *reading == Reading::Inferred
-                && !self.template.columns().any(|name| name == column)
-            {
+            if is_index && !self.is_index_chosen {
                 self.findings.add(Subject::IndexColumn, row.line, "");
             }
             let json = match reading {
                 Reading::Typed(cell_type) => cell::typed(cell, *cell_type, self.decimal),
-                _ => self.infer(at, column, cell.trim(), row.line),
+                _ if is_empty(cell) => Ok("null".to_owned()),
+                _ => Ok(Value::from(cell.trim()).to_string()),
             };
             let json = json.map_err(|problem| TableProblem::Cell {
                 column: column.clone(),
@@ -242,26 +315,5 @@ impl Table {
         }
         value.push('}');
         Ok(TableRow { line: row.line, topic, value })
-    }
-
-    fn infer(&self, at: usize, column: &str, cell: &str, line: u64) -> Result<String, CellProblem> {
-        if cell.is_empty() {
-            return Ok("null".to_owned());
-        }
-        let has_thousands = self.has_thousands.get(at);
-        let (json, inferred) =
-            if may_be_address_or_list(cell) && !has_thousands.is_some_and(Cell::get) {
-                (Value::from(cell).to_string(), Inferred::LikeNumber)
-            } else {
-                cell::inferred(cell, self.decimal)?
-            };
-        if let Some(has_thousands) = has_thousands
-            && inferred == Inferred::Number
-            && shows_thousands(cell, &json)
-        {
-            has_thousands.set(true);
-        }
-        self.findings.add_cell(column, inferred, line, cell);
-        Ok(json)
     }
 }

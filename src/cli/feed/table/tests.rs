@@ -6,7 +6,14 @@ use super::*;
 
 fn options(template: &str) -> TableOptions {
     let template = Template::parse(template).unwrap();
-    TableOptions { template, columns: Vec::new(), has_quotes: true, is_text: false, decimal: None }
+    TableOptions {
+        template,
+        columns: Vec::new(),
+        has_quotes: true,
+        is_multiline: false,
+        is_text: false,
+        decimal: None,
+    }
 }
 
 /// The rows, one on each line, and the warnings.
@@ -16,7 +23,7 @@ fn load(
 ) -> Result<(String, Vec<String>), String> {
     let (text, read) = (Box::new(Cursor::new(text.as_ref().to_vec())), ReadOptions::default());
     let named = |(line, problem): (u64, TableProblem)| format!("line {line}: {problem}");
-    let mut table = Table::open(text, options, &read).map_err(named)?;
+    let mut table = Table::surveyed(text.clone(), text, &options, &read).map_err(named)?;
     let mut found = String::new();
     while let Some(row) = table.next().map_err(named)? {
         found += &format!("{} {} {}\n", row.line, row.topic, row.value);
@@ -72,8 +79,7 @@ fn addresses_and_lists_stay_text_unless_their_column_has_thousands() {
         (comma, "192.168.100.200 10.0.0.1", r#""192.168.100.200" "10.0.0.1""#),
         (comma, "192.168.001.010 192.168.100.200", r#""192.168.001.010" "192.168.100.200""#),
         (None, "192.168.100.200 101,102,103", r#""192.168.100.200" "101,102,103""#),
-        (point, "101 101,102,103", r#"101 "101,102,103""#),
-        (point, "1,234,567 123,456,789", "1234567 123456789"),
+        (point, "123,456,789 1,234,567", "123456789 1234567"),
         (point, "100,000,000", "100000000"),
         (point, "123,456 1,234.50", "123456 1234.50"),
         (comma, "123.456.789 1.234.567.890 1.200.100.250", "123456789 1234567890 1200100250"),
@@ -84,7 +90,7 @@ fn addresses_and_lists_stay_text_unless_their_column_has_thousands() {
         let (rows, warnings) = load(&table, TableOptions { decimal, ..options("{name}") }).unwrap();
         let values = rows.lines().map(|row| row.rsplit_once(':').unwrap().1.trim_end_matches('}'));
         assert_eq!(Vec::from_iter(values).join(" "), expected);
-        assert_eq!(warnings.len(), usize::from(expected.contains('"')), "{cells}: {warnings:?}");
+        assert!(warnings.is_empty(), "{cells}: {warnings:?}");
     }
     let columns = vec![TypedColumn::parse("cell=number").unwrap()];
     let typed = TableOptions { decimal: point, columns, ..options("{name}") };
@@ -113,19 +119,44 @@ fn what_is_wrong_is_named_with_its_line() {
 }
 
 #[test]
-fn text_in_a_column_of_numbers_is_reported() {
-    let table = "id,mixed,share,flag,name,zip\na,NA,5%,True,Ann,01067\nb,1.5,7%,False,NA,10115\n";
-    let (_, warnings) = load(table, options("{id}")).unwrap();
-    let expected = [
-        r#""flag" were kept as text ("True" in line 2, "False" in line 3)"#,
-        r#""mixed" were kept as text ("NA" in line 2)"#,
-        r#""share" were kept as text ("5%" in line 2, "7%" in line 3)"#,
-        r#""zip" were kept as text ("01067" in line 2)"#,
-    ];
-    assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
-    for (warning, expected) in warnings.iter().zip(expected) {
-        assert!(warning.contains(expected), "{warning}");
+fn a_column_has_one_type_in_any_order_of_its_rows() {
+    for (cells, expected) in [
+        ("10115|01067", Ok(r#""10115" "01067""#)),
+        ("5|12345678901234567", Ok(r#""5" "12345678901234567""#)),
+        ("NA|1.5||2", Ok("null 1.5 null 2")),
+        ("True|false|N/A", Ok("true false null")),
+        ("true|maybe", Ok(r#""true" "maybe""#)),
+        ("Emma|1984|NA|Ulysses", Ok(r#""Emma" "1984" "NA" "Ulysses""#)),
+        ("5%|7%", Ok(r#""5%" "7%""#)),
+        ("1.5|2.5|n.a.", Err("--column 'cell=string'")),
+        ("5|7%|8%", Err("--column 'cell=string'")),
+        ("1.5|007", Err("--column 'cell=number'")),
+        ("1|true", Err("=boolean")),
+        ("\"1,234\"|5", Err("--decimal point")),
+        ("\"1,5\"", Err("--decimal comma")),
+    ] {
+        let rows: Vec<_> =
+            cells.split('|').enumerate().map(|(id, cell)| format!("{id},{cell}\n")).collect();
+        for rows in [rows.clone(), rows.into_iter().rev().collect()] {
+            let found = read(&format!("id,cell\n{}", rows.concat()), "{id}").map(|rows| {
+                let mut rows: Vec<_> =
+                    rows.lines().map(|row| row.split_once(' ').unwrap().1).collect();
+                rows.sort_unstable();
+                let values =
+                    rows.iter().map(|row| row.rsplit_once(':').unwrap().1.trim_end_matches('}'));
+                Vec::from_iter(values).join(" ")
+            });
+            match expected {
+                Ok(values) => assert_eq!(found.as_deref(), Ok(values)),
+                Err(flag) => assert!(found.as_ref().unwrap_err().contains(flag), "{found:?}"),
+            }
+        }
     }
+}
+
+#[test]
+fn types_can_be_specified() {
+    let table = "id,mixed,share,flag,name,zip\na,NA,5%,True,Ann,01067\nb,1.5,7%,False,NA,10115\n";
     let (rows, warnings) =
         load(table, typed(&["mixed=number", "share=string", "flag=boolean", "zip=string"]))
             .unwrap();
@@ -151,9 +182,9 @@ fn quotes_never_merge_rows_silently() {
         let [a, b, c, d, e] =
             [0, 1, 2, 3, 4].map(|at| forms[choice / forms.len().pow(at) % forms.len()]);
         let table = format!("id\tname\t{a}\n1\t{b}\t{c}\n2\tx\tx\n3\t{d}\t{e}\n");
-        if let Ok((rows, warnings)) = load(&table, options("{id}")) {
-            let is_reported = warnings.iter().any(|warning| warning.contains("--no-quotes"));
-            assert_eq!(rows.lines().count() != 3, is_reported, "{table}");
+        match read(&table, "{id}") {
+            Ok(rows) => assert_eq!(rows.lines().count(), 3, "{table}"),
+            Err(refused) => assert!(refused.contains("quote"), "{table}: {refused}"),
         }
         let (rows, _) =
             load(&table, TableOptions { has_quotes: false, ..options("{id}") }).unwrap();
@@ -163,6 +194,10 @@ fn quotes_never_merge_rows_silently() {
     assert!(refused.starts_with("line 2") && refused.contains("--no-quotes"), "{refused}");
     let (_, warnings) = load("id,address\n1,\"High Street\nLeeds\" \n", options("{id}")).unwrap();
     assert!(warnings.is_empty(), "{warnings:?}");
+    let table = "id,address\n1,\"High Street\nLeeds, UK\"\n";
+    assert!(read(table, "{id}").unwrap_err().contains("--multiline"));
+    let (rows, _) = load(table, TableOptions { is_multiline: true, ..options("{id}") }).unwrap();
+    assert_eq!(rows, "2 1 {\"id\":1,\"address\":\"High Street\\nLeeds, UK\"}\n");
 }
 
 #[test]

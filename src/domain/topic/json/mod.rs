@@ -5,6 +5,7 @@
 //! limited to [`limits::JSON_DEPTH_MAX`], and a `\u` escape of half a surrogate pair is refused,
 //! since no UTF-8 text can hold it. Of a name that an object has twice the last one counts.
 
+pub mod export;
 mod outline;
 mod pointer;
 mod scan;

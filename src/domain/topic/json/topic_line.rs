@@ -10,6 +10,8 @@
 //! | `value` | as the type says: any JSON, a text, a number or its digits, base64, null |
 //! | `type`, `properties` | of the topic, if it has to be added |
 //! | `text` | a JSON value with its line breaks, which `value` cannot hold |
+//! | `derived`, `events` | the topic's [`Mark`] |
+//! | `event`, `time`, `edits` | of an event of a time series |
 //! | `headers` | of the value |
 //! | [`REPORTED`] | what an export says beside that: no import can write it |
 //!
@@ -23,19 +25,26 @@ use bytes::Bytes;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
+use super::export::Mark;
 use crate::id::Position;
 use crate::topic::headers::{Headers, HeadersError};
 use crate::topic::path::{PathError, TopicPath};
+use crate::topic::series::retained_range::RetainedRange;
 use crate::topic::specification::{TopicType, TopicTypeError};
 use crate::topic::value::{self, ValueError};
 
 /// Fields of exports that say when and where a value was read. They have no effect on an import.
-pub const REPORTED: [&str; 10] =
-    ["version", "index", "position", "time", "id", "size", "stale", "age_ms", "encoding", "text"];
+pub const REPORTED: [&str; 12] = [
+    "version", "index", "position", "time", "id", "size", "stale", "age_ms", "encoding", "text",
+    "event", "author",
+];
 
 /// Fields that an import uses.
-pub const IMPORTED: [&str; 6] = ["path", "topic", "value", "type", "properties", "headers"];
+pub const IMPORTED: [&str; 9] =
+    ["path", "topic", "value", "type", "properties", "headers", "derived", "events", "edits"];
 
 /// A set of the fields in [`IMPORTED`] and [`REPORTED`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -90,6 +99,21 @@ pub enum TopicLineError {
     /// It comes from a list without values.
     #[error("missing field `value`: this list was made without values, as its version shows")]
     Listed,
+    /// It comes from a list without the events of time series.
+    #[error(
+        "the list lacks the events of this time series; export it with `quorate topics list --json --values` and \
+         without --read stale, or over HTTP with `Accept: application/x-ndjson`"
+    )]
+    EventsOmitted,
+    /// An edit refers to a sequence number, and imported events get new ones.
+    #[error(
+        "this time series event is an edit; export the series with `quorate topics list --json --values` and the \
+         permission QUERY_OBSOLETE_TIME_SERIES_EVENTS, or apply it with `quorate topics edit PATH EVENT VALUE`"
+    )]
+    Edit,
+    /// The time of an event.
+    #[error("the time of a time series event must be a string such as \"2026-12-31T18:00:00Z\"")]
+    Time,
     /// There is no such type.
     #[error("{0}")]
     Type(#[from] TopicTypeError),
@@ -133,6 +157,11 @@ struct Fields<'a> {
     encoding: Option<&'a RawValue>,
     text: Option<&'a RawValue>,
     key: Option<&'a RawValue>,
+    derived: Option<&'a RawValue>,
+    events: Option<&'a RawValue>,
+    event: Option<&'a RawValue>,
+    edits: Option<&'a RawValue>,
+    time: Option<&'a RawValue>,
     ignored: FieldSet,
     unknown: Option<String>,
 }
@@ -179,7 +208,48 @@ impl<'a> TopicLine<'a> {
     /// # Errors
     /// [`TopicLineError`]: they are no texts.
     pub fn properties(&self) -> Result<BTreeMap<String, String>, TopicLineError> {
-        Ok(read_field("properties", self.fields.properties)?.unwrap_or_default())
+        let mut properties: BTreeMap<String, String> =
+            read_field("properties", self.fields.properties)?.unwrap_or_default();
+        // A new series needs a retention, and an export omits the retention that stored series have by default.
+        let is_exported = self.fields.version.is_some() || self.fields.events.is_some();
+        if is_exported && properties.get("TIME_SERIES").is_some_and(|value| value == "true") {
+            let retention = properties.entry("TIME_SERIES_RETAINED_RANGE".to_owned());
+            retention.or_insert_with(|| RetainedRange::default().to_string());
+        }
+        Ok(properties)
+    }
+
+    /// What an export says about the topic. It is never [`Mark::EventsOmitted`].
+    ///
+    /// # Errors
+    /// [`TopicLineError`]: the export lacks the topic's events, or the fields have other types.
+    pub fn mark(&self) -> Result<Mark, TopicLineError> {
+        if self.fields.events.is_some_and(|events| events.get() == "false") {
+            return Err(TopicLineError::EventsOmitted);
+        }
+        if read_field("derived", self.fields.derived)? == Some(true) {
+            return Ok(Mark::Derived);
+        }
+        Ok(read_field("events", self.fields.events)?.map_or(Mark::None, Mark::Events))
+    }
+
+    /// The time in milliseconds since 1970, if the line is an event of a time series.
+    ///
+    /// # Errors
+    /// [`TopicLineError`]: the event is an edit, or has no valid time.
+    pub fn event_time_ms(&self) -> Result<Option<u64>, TopicLineError> {
+        if self.fields.edits.is_some_and(|edits| edits.get() != "null") {
+            return Err(TopicLineError::Edit);
+        }
+        if self.fields.event.is_none() {
+            return Ok(None);
+        }
+        let time_ms = || {
+            let text: Cow<'_, str> = read_field("time", self.fields.time).ok()??;
+            let time = OffsetDateTime::parse(&text, &Rfc3339).ok()?;
+            u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
+        };
+        time_ms().map(Some).ok_or(TopicLineError::Time)
     }
 
     /// The headers of the value.
@@ -207,7 +277,9 @@ impl<'a> TopicLine<'a> {
     pub fn value(&self, topic_type: TopicType) -> Result<Option<Bytes>, TopicLineError> {
         let text = self.fields.text.filter(|_| topic_type == TopicType::Json);
         // The field `value` decides if somebody has edited it.
-        let is_same = |text: &String| Some(text.replace(['\n', '\r'], "").trim()) == self.json();
+        let is_same = |text: &String| {
+            ["", " "].iter().any(|gap| Some(text.replace(['\n', '\r'], gap).trim()) == self.json())
+        };
         if let Some(text) = text.and_then(|it| serde_json::from_str(it.get()).ok()).filter(is_same)
         {
             return Ok(Some(text.into()));
@@ -232,7 +304,13 @@ impl<'a> TopicLine<'a> {
         {
             ignored.add("encoding");
         }
-        if self.fields.headers.is_some() && self.json().is_none() && !topic_type.allows_null() {
+        if self.fields.time.is_some() && self.fields.event.is_none() {
+            ignored.add("time");
+        }
+        let has_events = self.fields.events.is_some_and(|events| events.get() != "0");
+        let is_unset = self.json().is_none() && !topic_type.allows_null();
+        if self.fields.headers.is_some() && (is_unset || has_events || self.fields.event.is_some())
+        {
             ignored.add("headers");
         }
         ignored
@@ -305,7 +383,9 @@ impl<'de> Visitor<'de> for FieldsVisitor {
                 Ok(Text(text)) => Ok(Some(text)),
                 Err(_) => Err(A::Error::custom(format_args!("the field {name:?} is a text"))),
             };
-            if seen.add(&name) || name != "encoding" && REPORTED.contains(&&*name) {
+            if seen.add(&name)
+                || !matches!(&*name, "encoding" | "time") && REPORTED.contains(&&*name)
+            {
                 fields.ignored.add(&name);
             }
             match &*name {
@@ -318,6 +398,11 @@ impl<'de> Visitor<'de> for FieldsVisitor {
                 "version" => fields.version = Some(written),
                 "position" => fields.position = Some(written),
                 "text" => fields.text = Some(written),
+                "derived" => fields.derived = Some(written),
+                "events" => fields.events = Some(written),
+                "event" => fields.event = Some(written),
+                "edits" => fields.edits = Some(written),
+                "time" => fields.time = Some(written),
                 "key" => fields.key = Some(written),
                 "encoding" => fields.encoding = Some(written),
                 reported if REPORTED.contains(&reported) => {}

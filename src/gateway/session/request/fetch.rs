@@ -170,7 +170,10 @@ fn row(request: &FetchRequest, topics: &AllTopics, fetched: &Fetched) -> Row {
         let topic_type = info.specification.topic_type().code();
         WireSpecification { topic_type, properties: std::collections::BTreeMap::new() }
     };
-    let topic = topics.get(info.id).filter(|topic| topic.value().is_some());
+    let topic = topics.get(info.id);
+    let is_derived = |topic: &Topic| !topics.replicated.topics().is_written(topic.info());
+    let derived = (request.properties() && topic.is_some_and(is_derived)).then_some(true);
+    let topic = topic.filter(|topic| topic.value().is_some());
     let headers = topic.map(Topic::headers).filter(|headers| !headers.is_empty());
     let headers = headers.filter(|_| fetched.value.is_some());
     Row {
@@ -181,6 +184,7 @@ fn row(request: &FetchRequest, topics: &AllTopics, fetched: &Fetched) -> Row {
         version: topic.map(Topic::version),
         size: fetched.value_bytes.filter(|_| topic.is_some()).map(|bytes| bytes as u64),
         headers: headers.map(|headers| Bytes::copy_from_slice(headers.as_bytes())),
+        derived,
     }
 }
 

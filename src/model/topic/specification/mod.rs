@@ -78,8 +78,20 @@ pub struct Specification {
     publish_values_only: bool,
     /// Of a time series, which events it keeps.
     time_series: Option<RetainedRange>,
+    names_retention: IsNamed,
     /// The canonical texts of all properties that differ from their defaults.
     properties: BTreeMap<&'static str, Arc<str>>,
+}
+
+/// Whether a property was given. `properties` cannot tell, because it omits `limit 10`, which stored series have by
+/// default. It makes no difference between specifications.
+#[derive(Debug, Clone, Copy, Eq)]
+struct IsNamed(bool);
+
+impl PartialEq for IsNamed {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
 }
 
 /// Points to `REMOVAL` if the key is what other systems call a time to live.
@@ -150,6 +162,7 @@ impl Specification {
             dont_retain_value: false,
             publish_values_only: false,
             time_series: None,
+            names_retention: IsNamed(false),
             properties: BTreeMap::new(),
         }
     }
@@ -207,6 +220,7 @@ impl Specification {
         match key {
             "CONFLATION" => self.conflation = Conflation::named(&canonical),
             "PRIORITY" => self.priority = Priority::named(&canonical),
+            RETAINED_RANGE => self.names_retention = IsNamed(true),
             "DONT_RETAIN_VALUE" => self.dont_retain_value = canonical == "true",
             "COMPRESSION" | "PUBLISH_VALUES_ONLY" if self.topic_type.is_number() => return Ok(()),
             "PUBLISH_VALUES_ONLY" => self.publish_values_only = canonical == "true",
@@ -282,7 +296,25 @@ impl Specification {
         properties.map(|(key, value)| ((*key).to_owned(), value.to_string())).collect()
     }
 
-    /// The same without copies.
+    /// Returns the properties for a request that adds the topic. They include a retention that was given as `limit 10`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn requested_properties(&self) -> BTreeMap<String, String> {
+        let mut properties = self.properties();
+        if let Some(range) = self.time_series.filter(|_| self.names_retention.0) {
+            properties.insert(RETAINED_RANGE.to_owned(), range.to_string());
+        }
+        properties
+    }
+
+    /// Returns `true` for a time series whose retention was not given. A node refuses to add it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_retention(&self) -> bool {
+        self.time_series.is_some() && !self.names_retention.0
+    }
+
+    /// The same as [`Self::properties`] without copies.
     #[cfg(feature = "machine")]
     #[doc(hidden)]
     pub fn property_texts(&self) -> impl Iterator<Item = (&str, &str)> {

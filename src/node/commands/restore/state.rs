@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::source::{self, PointArguments, Source, StoreArguments};
 use crate::archive::reading::Point;
@@ -12,6 +12,7 @@ use quorate_cli::output;
 use quorate_cli::topics::fields::{exported_value, json_headers, value_in_line};
 use quorate_domain::machine::Machine;
 use quorate_domain::selector::Selector;
+use quorate_domain::topic::json::export::{EventHead, Mark};
 use quorate_domain::topic::record::Topic;
 use quorate_domain::topic::series::events::{Series, SeriesEvent};
 use quorate_runtime::supervisor::ExitCode;
@@ -23,7 +24,7 @@ the newest entry may not be committed yet. `quorate backups removals`, `quorate 
 history` show which entries changed a topic.
 
 To bring back a branch with its types, properties and time series:
-  quorate state s3://backups/prod '?shop//' --at '10m ago' --json | quorate topics load - --skip-policies"
+  quorate state s3://backups/prod '?shop//' --at '10m ago' --json | quorate topics load -"
 )]
 pub struct Arguments {
     /// A node's data directory, a backup file, or a continuous backup (a directory or URL). Use - to read a backup file
@@ -36,23 +37,19 @@ pub struct Arguments {
     point: PointArguments,
     #[command(flatten)]
     store: StoreArguments,
-    /// Print a JSON object for each topic, in the format that `quorate topics load` reads.
+    /// Print a JSON object for each topic and for each event of a time series, in the format that `quorate topics load` reads.
     #[arg(long)]
     json: bool,
-    /// Also print a JSON object for each event of a time series. This is the default for a backup.
-    #[arg(long, requires = "json")]
-    events: bool,
 }
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let Arguments { source, selector: text, point, store, json, events } = arguments;
+    let Arguments { source, selector: text, point, store, json } = arguments;
     let selector = Selector::parse(text).map_err(|error| Failure::usage(error.to_string()))?;
     let point = point.point();
-    // Scripts that read a data directory rely on one line for each topic.
-    let (state, with_events) = match Source::of(source) {
+    let state = match Source::of(source) {
         Source::DataDirectory => {
             store.refuse_cluster()?;
-            (of_node(source, point)?, *events)
+            of_node(source, point)?
         }
         Source::File if source != "-" && !source.exists() => {
             let text = format!(
@@ -61,17 +58,16 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             );
             return Err(Failure::usage(text));
         }
-        _ => (source::read(source, store, point)?.machine, true),
+        _ => source::read(source, store, point)?.machine,
     };
-    let (mut is_empty, mut omits_events, mut with_policy) = (true, false, None);
+    let (mut is_empty, mut with_policy) = (true, None);
     for topic in state.topics().iter().filter(|topic| selector.matches(&topic.info().path)) {
         is_empty = false;
         if *json {
             if topic.info().specification.removal().is_some() {
                 with_policy.get_or_insert(&topic.info().path);
             }
-            omits_events |= !with_events && topic.series().is_some();
-            print_json(topic, state.topics().is_written(topic.info()), with_events);
+            print_json(topic, state.topics().is_written(topic.info()));
         } else {
             let value = value_in_line(topic.topic_type(), topic.value().map(|value| &**value));
             output::line(format!("{}  {value}", output::visible(topic.info().path.as_str())));
@@ -89,11 +85,6 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             "warning: topics such as {path} have the property REMOVAL; after a load, a policy that is due or that \
              depends on \"this session\" removes topics again, so check these lines first"
         ));
-    }
-    if omits_events {
-        output::note(
-            "only the latest value of each time series was printed; --events adds the events",
-        );
     }
     Ok(ExitCode::DONE)
 }
@@ -124,34 +115,33 @@ fn of_node(dir: &Path, point: Point) -> anyhow::Result<Machine> {
 }
 
 /// `is_written` is false for a topic that a view or a remote server maintains, which `topics load` must skip.
-fn print_json(topic: &Topic, is_written: bool, with_events: bool) {
+fn print_json(topic: &Topic, is_written: bool) {
     let (path, topic_type) = (topic.info().path.as_str(), topic.topic_type());
-    let print = |head: Value, value: Option<&[u8]>, rest: &str| {
-        let head = head.to_string();
-        let head = head.strip_suffix('}').unwrap_or(&head);
-        output::line(output::visible_json(&format!(
-            "{head},{}{rest}}}",
-            exported_value(topic_type, value)
-        )));
-    };
-    let events = topic.series().filter(|_| with_events && is_written).map_or_else(Vec::new, edited);
-    let mark = match events.len() {
-        0 if is_written => String::new(),
-        0 => ",\"derived\":true".to_owned(),
-        count => format!(",\"events\":{count}"),
+    let events = topic.series().filter(|_| is_written).map_or_else(Vec::new, edited);
+    let mark = match topic.info().specification.time_series() {
+        _ if !is_written => Mark::Derived,
+        Some(_) => Mark::Events(events.len() as u64),
+        None => Mark::None,
     };
     let (value, version) = (topic.value().map(|value| &**value), topic.version().to_string());
     let head = json!({
         "topic": path, "type": topic_type.name(), "index": version, "version": value.map(|_| &version),
         "properties": topic.info().specification.properties(),
-    });
-    print(head, value, &(json_headers(topic.headers()) + &mark));
+    })
+    .to_string();
+    output::line(output::visible_json(&format!(
+        "{},{}{}{}}}",
+        head.strip_suffix('}').unwrap_or(&head),
+        exported_value(topic_type, value),
+        json_headers(topic.headers()),
+        mark.field()
+    )));
     for (original, latest) in events {
-        let head = json!({
-            "topic": path, "type": topic_type.name(), "event": original.sequence,
-            "time": output::time(original.timestamp_ms), "author": &*latest.author, "edits": null,
-        });
-        print(head, latest.value.as_deref(), "");
+        let (sequence, time) = (original.sequence, &output::time(original.timestamp_ms));
+        let head =
+            EventHead { path, topic_type, sequence, time, author: &latest.author, edits: None };
+        let line = head.line("topic", &exported_value(topic_type, latest.value.as_deref()));
+        output::line(output::visible_json(&line));
     }
 }
 

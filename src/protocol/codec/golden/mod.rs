@@ -61,6 +61,7 @@ fn row() -> Row {
         version: Some(Index(5)),
         size: Some(2),
         headers: None,
+        derived: None,
     }
 }
 

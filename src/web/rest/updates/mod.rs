@@ -3,9 +3,9 @@
 //! Lines are sent on as they come, without waiting for the answers of those before. Many programs read
 //! nothing of an answer until they have sent everything, so answers wait here meanwhile.
 
+mod events;
 mod lines;
 mod other_formats;
-mod policies;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::events::LastSeries;
 use self::lines::{Lines, RawLine};
 use self::other_formats::{BYTE_ORDER_MARK, HistoryOrder, named_refusal, refusal_of_body};
-use self::policies::Policies;
 use crate::client_stream::ClientConnection;
 use crate::pool::{Order, Requester, Submitted};
 use crate::problem::Problem;
@@ -31,6 +31,7 @@ use crate::rest::target::Parameters;
 use crate::rest::topics::NDJSON;
 use crate::rest::value::Claim;
 use crate::unread;
+use quorate_domain::topic::json::export::{Mark, borrowed_rights};
 use quorate_domain::topic::json::topic_line::{FieldSet, TopicLine, TopicLineError};
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
@@ -64,8 +65,8 @@ const PARTS_MAX: usize = 1;
 struct SentLine {
     /// Counted from 1, with the empty lines.
     number: u64,
-    /// Its command, and the fields that have no effect.
-    outcome: Result<(Submitted, FieldSet), Problem>,
+    /// Its command, and the fields that have no effect. The line of a derived topic has none.
+    outcome: Result<Option<(Submitted, FieldSet)>, Problem>,
 }
 
 /// The topics that the last lines have added, by the hashes of their paths: the node does not know them before it has applied
@@ -124,8 +125,8 @@ pub(super) async fn apply(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let skips = Parameters::read(uri.query(), &["skip_policies"])?.one("skip_policies")?;
-    let policies = if skips == Some(true) { Policies::Skip } else { Policies::Trust };
+    let trusts_policies =
+        Parameters::read(uri.query(), &["trust_policies"])?.one("trust_policies")? == Some(true);
     // A line that is not UTF-8 is refused by itself.
     check_charset(&headers, b"")?;
     let in_memory = connection.take_body(&body)?;
@@ -143,7 +144,7 @@ pub(super) async fn apply(
         let (submitted, unanswered) = mpsc::channel(UNANSWERED_MAX);
         let submit = requester.turns().run(Box::pin(submit_all(
             &mut requester,
-            policies,
+            trusts_policies,
             first,
             lines,
             submitted,
@@ -175,7 +176,7 @@ async fn while_read(answers: mpsc::Sender<Bytes>, work: impl Future<Output = (()
 /// Sends lines on until there are no more, nobody reads the answers, or the credentials are no longer valid.
 async fn submit_all(
     requester: &mut Requester,
-    policies: Policies,
+    trusts_policies: bool,
     first: Option<Result<RawLine, Problem>>,
     mut lines: Lines,
     submitted: mpsc::Sender<SentLine>,
@@ -190,7 +191,7 @@ async fn submit_all(
         return lines.skip_all().await;
     }
     let (mut next, mut added) = (first, Added::default());
-    let mut order = HistoryOrder::default();
+    let (mut order, mut series) = (HistoryOrder::default(), LastSeries::default());
     let mut refusals = 0_u64;
     while let Some(line) = next {
         // Before the line is carried out: its answer must not be lost.
@@ -201,7 +202,9 @@ async fn submit_all(
         let (opened, is_unread) = (requester.open().await, line.is_err());
         let sent = match opened.and(line) {
             Ok(line) => {
-                let sent = submit(requester, policies, &mut added, &mut order, &line).await;
+                let sent =
+                    submit(requester, trusts_policies, &mut series, &mut added, &mut order, &line)
+                        .await;
                 // Not before there was room for the value.
                 drop(line.place);
                 sent
@@ -291,7 +294,10 @@ async fn end_unread(answers: &mut Answers, unanswered: &mut mpsc::Receiver<SentL
 /// Adds the answer to a line.
 async fn put_answer(answers: &mut Answers, SentLine { number, outcome }: SentLine) {
     let answer = match outcome {
-        Ok((submitted, ignored)) => submitted.answer().await.map(|answer| (answer.index, ignored)),
+        Ok(None) => return answers.derived(number),
+        Ok(Some((submitted, ignored))) => {
+            submitted.answer().await.map(|answer| (answer.index, ignored))
+        }
         Err(problem) => Err(problem),
     };
     match answer {
@@ -303,11 +309,12 @@ async fn put_answer(answers: &mut Answers, SentLine { number, outcome }: SentLin
 /// Has a line carried out.
 async fn submit(
     requester: &mut Requester,
-    policies: Policies,
+    trusts_policies: bool,
+    series: &mut LastSeries,
     added: &mut Added,
     history: &mut HistoryOrder,
     RawLine { text, parts, .. }: &RawLine,
-) -> Result<(Submitted, FieldSet), Problem> {
+) -> Result<Option<(Submitted, FieldSet)>, Problem> {
     let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let line = TopicLine::read(text);
     let line = line.map_err(|error| named_refusal(text).unwrap_or_else(|| refused(error)))?;
@@ -316,14 +323,32 @@ async fn submit(
         return Err(Problem::new(ErrorCode::Malformed, text));
     }
     history.check(&line)?;
+    let (mark, event_ms) = (line.mark().map_err(refused)?, line.event_time_ms().map_err(refused)?);
+    if mark == Mark::Derived {
+        return Ok(None);
+    }
+    let properties = line.properties().map_err(refused)?;
+    if !trusts_policies && let Some(reason) = borrowed_rights(&properties) {
+        let text = format!(
+            "the topic was not loaded, because {reason}; if you trust this property, add ?trust_policies=true"
+        );
+        return Err(Problem::new(ErrorCode::InvalidSpecification, text));
+    }
     let key = line.key().map_err(refused)?;
     let key = key.map(|key| requester.key_for(key.as_bytes(), &[text.trim_ascii()])).transpose()?;
     let path = &line.path;
     let earlier = added.at(path).map(|topic| topic.topic_type);
     // Once for all lines that have come together: thousands may add topics.
-    if added.known_parts < *parts && earlier.is_none() && requester.type_at(path).is_none() {
+    let begins_series =
+        matches!(mark, Mark::Events(_)) || event_ms.is_some() && !series.is_at(path);
+    if added.known_parts < *parts
+        && (begins_series || earlier.is_none() && requester.type_at(path).is_none())
+    {
         requester.catch_up().await?;
         added.known_parts = *parts;
+    }
+    if begins_series {
+        series.begin(requester, path);
     }
     let existing = requester.type_at(path);
     let topic_type = match line.topic_type().map_err(refused)? {
@@ -332,12 +357,16 @@ async fn submit(
     };
     let value = line.value(topic_type).map_err(refused)?;
     let value = WireValue { value_type: topic_type.code(), bytes: value };
-    policies.check(topic_type, &line.properties().map_err(refused)?)?;
     let specification =
         added.specification(&line, topic_type, existing.is_some()).map_err(refused)?;
     let path = path.to_string();
-    let (command, record) = if line.json().is_none() && !topic_type.allows_null() {
-        // A topic that never had a value.
+    // In a time series, the null value would be an event.
+    let takes_null = topic_type.allows_null() && !properties.contains_key("TIME_SERIES");
+    let (command, record) = if let Some(time_ms) = event_ms {
+        series.check(time_ms)?;
+        (Some(ClientCommand::AppendEvent { path, value, timestamp_ms: Some(time_ms) }), None)
+    } else if matches!(mark, Mark::Events(1..)) || line.json().is_none() && !takes_null {
+        // A topic that never had a value, or whose value is the last of the events that follow.
         let command = match specification {
             Some(specification) => ClientCommand::AddTopic { path, specification },
             None => ClientCommand::OpenTopic { path },
@@ -365,7 +394,7 @@ async fn submit(
     for order in orders.into_iter().flatten() {
         sent = Some(requester.submit(order).await?.after(sent));
     }
-    Ok((sent.ok_or_else(|| Problem::of(ErrorCode::Internal))?, line.ignored(topic_type)))
+    Ok(Some((sent.ok_or_else(|| Problem::of(ErrorCode::Internal))?, line.ignored(topic_type))))
 }
 
 /// The record that sets a topic to a value with headers; none: the line has no headers.
@@ -390,6 +419,9 @@ fn refused(error: TopicLineError) -> Problem {
         TopicLineError::Path(_) => ErrorCode::InvalidPath,
         TopicLineError::Type(_) => ErrorCode::InvalidSpecification,
         TopicLineError::Value(_) | TopicLineError::NoText { .. } => ErrorCode::IncompatibleValue,
+        TopicLineError::EventsOmitted | TopicLineError::Edit | TopicLineError::Time => {
+            ErrorCode::Malformed
+        }
         _ => {
             // The parser sees one line only, so its line number would mislead.
             let error = error.to_string().replace(" at line 1 column ", " at column ");

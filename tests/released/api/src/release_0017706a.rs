@@ -20,7 +20,7 @@ pub async fn additions(client: &Client, profile: &str) -> Result {
     token_handler(client, profile).await?;
 
     let series = TopicPath::parse("api/pipelined")?;
-    client.add_topic(&series, Specification::new(TopicType::Int64, [("TIME_SERIES", "true")])?).await?;
+    client.add_topic(&series, Specification::new(TopicType::Int64, [("TIME_SERIES", "true"), ("TIME_SERIES_RETAINED_RANGE", "limit 100")])?).await?;
     let pending: Pending = client.begin_append_event(&series, Value::Int64(7), Some(1_577_836_800_000)).await?;
     pending.await?;
 

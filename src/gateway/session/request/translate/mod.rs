@@ -346,8 +346,14 @@ fn topic_type(code: u8) -> Result<TopicType, InvalidRequest> {
 }
 
 fn specification(wire: &WireSpecification) -> Result<Specification, InvalidRequest> {
-    Specification::new(topic_type(wire.topic_type)?, &wire.properties)
-        .map_err(|error| InvalidRequest::new(ErrorCode::InvalidSpecification, error))
+    let specification = Specification::new(topic_type(wire.topic_type)?, &wire.properties)
+        .map_err(|error| InvalidRequest::new(ErrorCode::InvalidSpecification, error))?;
+    if specification.lacks_retention() {
+        let text = "a time series needs the property TIME_SERIES_RETAINED_RANGE, which says which events it keeps, \
+             such as \"limit 1000\" or \"last 7d\"";
+        return Err(InvalidRequest::new(ErrorCode::InvalidSpecification, text));
+    }
+    Ok(specification)
 }
 
 /// A value that a client has sent.
