@@ -214,6 +214,21 @@ fn a_waiting_value_of_an_always_topic_is_replaced() {
 }
 
 #[test]
+fn a_value_that_its_topic_does_not_keep_is_never_replaced() {
+    let mut world = World::new();
+    world.add(0, &[("CONFLATION", "always"), ("DONT_RETAIN_VALUE", "true")]);
+    world.take(&Step::Select { session: 2, selector: 0, select: true });
+    world.settle();
+    let before = world.receivers[&2].received.len();
+    for _ in 0..2 {
+        world.take(&Step::Update { path: 0 });
+        world.take(&Step::FanOut);
+    }
+    world.settle();
+    assert_eq!(world.receivers[&2].received.len() - before, 2);
+}
+
+#[test]
 fn a_replay_announces_a_topic_that_is_gone_by_now_once() {
     let mut world = World::new();
     world.take(&Step::Add { path: 1, conflation: 0 });

@@ -139,14 +139,7 @@ impl World {
             Step::Update { path } => self.update(path, 1),
             Step::Updates { path, count } => self.update(path, count),
             Step::Add { path, conflation } => {
-                let specification =
-                    Specification::new(TopicType::Int64, [("CONFLATION", CONFLATIONS[conflation])]);
-                let command = Command::AddTopic(AddTopic {
-                    path: TopicPath::parse(PATHS[path]).unwrap(),
-                    specification: specification.unwrap(),
-                });
-                let origin = self.origin(1);
-                self.apply(vec![(origin, command)]);
+                self.add(path, &[("CONFLATION", CONFLATIONS[conflation])])
             }
             Step::Remove { path } => {
                 let command = Command::RemoveTopics(RemoveTopics {
@@ -161,6 +154,16 @@ impl World {
             Step::FanOut => self.fan_out(),
             Step::Write { session } => self.write(session),
         }
+    }
+
+    pub(super) fn add(&mut self, path: usize, properties: &[(&str, &str)]) {
+        let specification = Specification::new(TopicType::Int64, properties.iter().copied());
+        let command = Command::AddTopic(AddTopic {
+            path: TopicPath::parse(PATHS[path]).unwrap(),
+            specification: specification.unwrap(),
+        });
+        let origin = self.origin(1);
+        self.apply(vec![(origin, command)]);
     }
 
     fn update(&mut self, path: usize, count: usize) {
