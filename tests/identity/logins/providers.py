@@ -26,7 +26,7 @@ FORMS: dict[str, tuple[dict[str, Any], str]] = {
     "Keycloak": ({"aud": ["account", "MOBILE"]}, "ann"),
     "Keycloak at an internal address": ({}, "ann"),
     "Auth0": ({"sub": "auth0|1"}, "auth0|1"),
-    "Entra ID for many tenants": ({"tid": "t-1"}, "t-1:ann"),
+    "Entra ID for many tenants": ({"tid": "TENANT_ID"}, "TENANT_ID:ann"),
     "Azure AD B2C": ({}, "ann"),
     "Cognito access tokens": ({"aud": None, "client_id": "CLIENT", "token_use": "access"}, "ann"),
     "Google": ({"iss": "accounts.google.com", "aud": "CLIENT"}, "ann"),
@@ -105,7 +105,7 @@ class Providers(unittest.TestCase):
         for provider, (claims, subject) in FORMS.items():
             with self.subTest(provider):
                 rule = rules[provider].replace("https://", f"{self.mock.origin}/")
-                issuer = rule.split('"')[1].replace("{tenantid}", "t-1")
+                issuer = rule.split('"')[1].replace("{tenantid}", "TENANT_ID")
                 self.mock.issuer = "no discovery" if "keys from" in rule else issuer
                 self.cluster.apply(f'trust issuer "i" {rule}')
                 claims = {"iss": issuer} | claims
