@@ -34,6 +34,8 @@ class Devices(unittest.TestCase):
         self.nodes.run(*request.split(), "-addext", "keyUsage=critical,keyCertSign", program="openssl")
         if is_trusted:
             self.nodes.apply(self.trust(name, f"{name}.pem"))
+            # The devices of two authorities must not share the branches of the template.
+            self.addCleanup(self.nodes.attempt, "security", "apply", "-", stdin=f'remove authority "{name}"')
 
     def trust(self, name: str, *files: str) -> str:
         pem = "".join((self.nodes.directory / file).read_text() for file in files)
