@@ -2,7 +2,6 @@
 //! accept it, and select nothing.
 
 use crate::failure::Failure;
-use crate::output;
 
 /// Refuses a selector that probably means other topics than it selects, and names both readings.
 pub(crate) fn check(selector: &str) -> anyhow::Result<()> {
@@ -17,19 +16,6 @@ pub(crate) fn check(selector: &str) -> anyhow::Result<()> {
         )));
     }
     Ok(())
-}
-
-/// Names the selector that was probably meant, on standard error.
-pub(crate) fn hint(selector: &str) {
-    if let Some(meant) = meant_by(selector) {
-        output::note(format!(
-            "hint: selectors do not have the wildcards of {selector}; you may mean '{meant}'"
-        ));
-    } else if let Some(meant) = with_literal_plus(selector) {
-        output::note(format!(
-            "hint: in {selector}, + repeats the previous character; to match a plus sign, write '{meant}'"
-        ));
-    }
 }
 
 /// A split-path selector with the segments quoted that look like `a+b@example.com`. `None` if it has no such segment.

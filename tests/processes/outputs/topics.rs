@@ -1,11 +1,12 @@
-//! `topics set` adds a topic with properties, and `topics watch` reports the values that it skips.
+//! `topics set` adds a topic with properties, `topics watch` reports the values that it skips, and ambiguous arguments are refused.
 
 use std::fs::{self, File};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Owned, wait};
+use crate::harness::{BINARY, Cluster, Owned, wait};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -46,6 +47,8 @@ fn a_selector_with_foreign_wildcards_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path(), &[]);
     for command in [
+        "topics list",
+        "topics remove",
         "topics watch",
         "queues put billing --select",
         "sessions select --filter all",
@@ -56,6 +59,29 @@ fn a_selector_with_foreign_wildcards_is_refused() {
         assert!(error.contains("write '?orders//', or '>orders/#'"), "{error}");
     }
     run(&cluster, "collectors put orders --topics >orders/#", 0);
+}
+
+#[test]
+fn a_word_that_is_valid_base64_does_not_replace_text() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    run(&cluster, "topics set lamp false --add binary --text", 0);
+    let (_, error) = run(&cluster, "topics set lamp true", 2);
+    assert!(error.contains("add --text"), "{error}");
+    assert_eq!(run(&cluster, "topics get lamp --text", 0).0, "false\n");
+    run(&cluster, "topics set lamp AP8= --base64", 0);
+    run(&cluster, "topics set lamp AAE=", 0);
+    assert_eq!(run(&cluster, "topics get lamp", 0).0, "AAE=\n");
+}
+
+#[test]
+fn a_point_that_can_be_a_time_or_a_position_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut state = Command::new(BINARY);
+    let output = state.args(["state", "--at", "18.30"]).arg(dir.path()).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2), "{error}");
+    assert!(error.contains("write 18:30 for the time, or 18 for the log entry"), "{error}");
 }
 
 #[test]
