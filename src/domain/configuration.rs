@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::collectors::CollectorTable;
-use super::id::{ClusterId, Lineage, NodeId};
+use super::id::{ClusterId, Index, Lineage, NodeId};
 use super::node::capacity::{Capacities, StateLimit};
 use super::node::feature_level::FeatureLevel;
 use super::node::members::Members;
@@ -21,6 +21,7 @@ use super::security::store::{ConsoleTokens, SecurityStore};
 use super::session::filter::FilteredSession;
 use super::session::record::Session;
 use super::trees::{SessionTree, SessionTrees};
+use crate::effect::Effect;
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::legacy::Rules;
 use crate::node::backup::BackupRecord;
@@ -220,6 +221,11 @@ impl Configuration {
         &mut self.trees
     }
 
+    /// Suspends the branch mappings whose authors may not expose their targets, and resumes the others. Returns an effect for each.
+    pub(crate) fn review_mappings(&mut self) -> Vec<Effect> {
+        self.trees.review(&self.security)
+    }
+
     /// The tree in which a session sees topics; none: the topic tree.
     #[must_use]
     pub fn tree_of(&self, session: &Session) -> Option<Arc<SessionTree>> {
@@ -301,7 +307,7 @@ impl Configuration {
     /// Raises the cluster's feature level to the one that all members can read, if that is higher.
     pub(crate) fn raise_feature_level(&mut self) {
         let common = self.members.iter().map(|(node, _)| self.run(node).feature_level).min();
-        self.restore_feature_level(self.feature_level.max(common.unwrap_or_default()));
+        self.feature_level = self.feature_level.max(common.unwrap_or_default());
     }
 
     /// Sets the level of a restored state or a new cluster.
@@ -310,10 +316,9 @@ impl Configuration {
         self.security.follow_level(Rules::of(level).leniency());
     }
 
-    /// Makes hosts and the machine check all permissions again. The rules must have a revision, because snapshots store the
-    /// count only then.
-    pub(crate) fn count_change_of_rights(&mut self) {
-        self.security.count_change_of_rights();
+    /// Makes the rules follow a rise to the level of safe defaults.
+    pub(crate) fn adopt_safe_defaults(&mut self, at: Index, wall_time_ms: u64) {
+        self.security.adopt_safe_defaults(at, wall_time_ms);
         self.security_hash = hash_of(&self.security);
     }
 

@@ -32,11 +32,11 @@ enum Subcommands {
         /// The principal whose password is changed.
         #[arg(long, default_value = "admin")]
         principal: String,
-        /// Create the principal with the role TOPIC_CONTROL if it does not exist.
-        #[arg(long)]
+        /// Create the principal, with the roles that --role names.
+        #[arg(long, requires = "roles")]
         create: bool,
-        /// Give a new principal this role instead of TOPIC_CONTROL. For example, `quorate request serve` requires
-        /// CLIENT_CONTROL. Can be repeated. `quorate security show` lists the roles.
+        /// A role of the new principal, such as CLIENT to read all topics, or TOPIC_CONTROL to change them too. Can be
+        /// repeated. `quorate security show` lists the roles.
         #[arg(long = "role", value_name = "ROLE", requires = "create")]
         roles: Vec<String>,
         /// Read the new password from this file instead of standard input.
@@ -58,10 +58,9 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             Subcommands::Password { principal, create, roles, file } => {
                 let password = new_password(file.as_deref())?;
                 profile
-                    .in_session(async |client| match (create, roles.as_slice()) {
-                        (false, _) => change_password(client, &principal, &password).await,
-                        (true, []) => Ok(client.set_password(&principal, &password).await?),
-                        (true, roles) => add_principal(client, &principal, &password, roles).await,
+                    .in_session(async |client| match create {
+                        false => change_password(client, &principal, &password).await,
+                        true => add_principal(client, &principal, &password, &roles).await,
                     })
                     .await?;
                 output::line(format!("{principal} has a new password"));
@@ -131,7 +130,7 @@ fn unknown(principal: &str, store: &SecurityStore) -> String {
         Some((distance, name)) if distance <= DISTANCE_MAX => format!("; there is {name:?}"),
         _ => String::new(),
     };
-    format!("there is no principal {principal:?}{similar}. Use --create to create it")
+    format!("there is no principal {principal:?}{similar}. Use --create and --role to create it")
 }
 
 /// The one line of a file, or of standard input.

@@ -1,7 +1,5 @@
 //! `quorate session-trees`: at which paths sessions see which topics.
 
-use std::collections::BTreeSet;
-
 use clap::Subcommand;
 use serde_json::json;
 
@@ -9,8 +7,6 @@ use crate::output;
 use crate::profile::ProfileArguments;
 use crate::runtime;
 use quorate_client::{Client, ListedMapping};
-use quorate_domain::security::script::{Script, Statement, Trust};
-use quorate_domain::session::filter::SessionFilter;
 use quorate_domain::trees::MappingRow;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -70,13 +66,6 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(profile.in_session(async |client| match &command {
         Subcommands::Put { branch, rows } => {
-            // Who may not see the rules gets no hints.
-            let rules = client.security_rules(None).await;
-            for key in rules.map(|rules| chosen(rows, &rules.script)).unwrap_or_default() {
-                output::note(format!(
-                    "any client can set {key}, and can therefore choose which topics it sees"
-                ));
-            }
             for (filter, target) in rows {
                 if target.contains("/{") && MappingRow::template_filter(filter).is_none() {
                     output::note(format!(
@@ -95,26 +84,6 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             })
         }
     }))?
-}
-
-/// The properties in the filters of these rows that any client can choose for its session under these rules.
-fn chosen(rows: &[(String, String)], rules: &str) -> BTreeSet<String> {
-    let mut chosen = BTreeSet::new();
-    for filter in rows.iter().filter_map(|(filter, _)| {
-        SessionFilter::parse(MappingRow::template_filter(filter).unwrap_or(filter)).ok()
-    }) {
-        let keys = filter.keys().into_iter().filter(|key| !key.starts_with('$'));
-        chosen.extend(keys.map(str::to_owned));
-    }
-    for line in Script::parse(rules).unwrap_or_default().statements {
-        // Of an ignored property it may choose no value.
-        if let Statement::TrustProperty { key, trust: Trust::In(values) } = line.statement
-            && values.is_empty()
-        {
-            chosen.remove(&key);
-        }
-    }
-    chosen
 }
 
 async fn list(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
@@ -141,20 +110,7 @@ async fn list(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Script, chosen, row};
-    use quorate_domain::security::store::SecurityStore;
-
-    #[test]
-    fn properties_that_clients_choose_are_named() {
-        let rows = ["Team is 'blue' and has Floor", "$Principal is 'a'", "Region in ['eu']", "all"];
-        let rows = rows.map(|filter| (filter.to_owned(), "a".to_owned()));
-        assert_eq!(chosen(&rows, ""), ["Floor", "Region", "Team"].map(str::to_owned).into());
-        let script = "ignore client proposed property \"Team\"\n\
-            trust client proposed property \"Region\" if value in [\"eu\" \"us\"]";
-        let script = Script::parse(script).unwrap();
-        let rules = SecurityStore::defaults().changed(&script, "").unwrap().to_script().to_string();
-        assert_eq!(chosen(&rows, &rules), ["Floor", "Region"].map(str::to_owned).into());
-    }
+    use super::row;
 
     #[test]
     fn a_row_has_a_filter_and_a_branch() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::authors::follow_authors;
+use super::authors::Authors;
 use super::close_session::end;
 use super::credentials::{end_all, follow_credentials};
 use super::withdraw::{all_concerned, withdraw};
@@ -23,11 +23,12 @@ use crate::limits;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::logins::Revocation;
 use crate::security::permission::GlobalPermission;
 use crate::security::permission::Safeguard;
 use crate::security::revisions::Revision;
 use crate::security::script::{Script, Statement};
-use crate::security::store::{PRINCIPAL_REMOVED, SecurityStore};
+use crate::security::store::{PRINCIPAL_REMOVED, RoleChange, RoleChanges, SecurityStore};
 use crate::session::profile::ProfileChange;
 use crate::session::record::Session;
 use crate::session::state::SessionInput;
@@ -172,7 +173,7 @@ impl ChangeSecurity {
     ) -> Decision {
         let before = configuration.security().clone();
         let outcome = self.change(configuration, context, effects)?;
-        let now = configuration.security();
+        let now = configuration.security().clone();
         if context.rules.sessions_follow_principals
             && let Some(revision) = now.revisions().next_back().filter(|_| outcome == Outcome::Done)
         {
@@ -189,7 +190,8 @@ impl ChangeSecurity {
             );
         }
         if context.rules.authors_have_present_roles {
-            follow_authors(before.store(), now, topics, views);
+            let changes = Authors { topics, views, configuration }.follow(before.store());
+            changes.into_iter().for_each(|effect| effects.push(effect));
         }
         let has_roles = follow_roles(before.store(), now.store(), sessions, effects);
         if has_roles || before.rights_version() != now.rights_version() {
@@ -226,12 +228,51 @@ impl ChangeSecurity {
             replaces,
             script: Arc::from(script),
         })?;
+        if context.rules.certificates_end_with_principal
+            && let Err(reason) = revoke_removed(before.store(), configuration, context)
+        {
+            configuration.restore_security(before);
+            return Err(reason);
+        }
         if context.rules.new_password_ends_console_logins {
             end_console_logins(before.store(), configuration);
         }
         effects.push(Effect::Configuration);
         Ok(Outcome::Done)
     }
+}
+
+/// Refuses the certificates and tickets of the principals that the newest revision has removed, in case their names return.
+fn revoke_removed(
+    before: &SecurityStore,
+    configuration: &mut Configuration,
+    context: &Context,
+) -> Result<(), Rejection> {
+    let now = configuration.security().clone();
+    let named = now.revisions().next_back().map(|it| removed_by(&it.script)).unwrap_or_default();
+    let is_removed = |name: &&str| now.store().principal(name).is_none() || named.contains(*name);
+    for name in before.principals().map(|(name, _)| name).filter(is_removed) {
+        let known = now.logins().revocation(name);
+        if known.is_none() && configuration.logins().revocations_len() >= limits::REVOCATIONS_MAX {
+            return Err(Rejection::TooManyRevocations);
+        }
+        // The clock of a new leader may be behind.
+        let before_ms = known.unwrap_or_default().before_ms.max(context.wall_time_ms);
+        let record = Revocation { before_ms, is_blocked: false, entry: context.index.entry() };
+        configuration.logins_mut().set_revocation(name, Some(record));
+    }
+    Ok(())
+}
+
+/// The principals that a script removes, even if it adds them again. A long one is only read if it may have such a statement.
+fn removed_by(script: &str) -> BTreeSet<String> {
+    let read = script.contains("remove principal").then(|| Script::parse(script).ok()).flatten();
+    (read.unwrap_or_default().statements.into_iter())
+        .filter_map(|line| match line.statement {
+            Statement::RemovePrincipal(name) => Some(name),
+            _ => None,
+        })
+        .collect()
 }
 
 /// Ends the console logins of principals whose password has changed. Whoever knew the former one may have made them.
@@ -255,14 +296,19 @@ fn follow_removals(
     sessions: &mut SessionTable,
     effects: &mut Effects<'_>,
 ) {
-    // A script can remove a principal and add it again. A long one is only read if it may have such a statement.
-    let read = script.contains("remove principal").then(|| Script::parse(script).ok()).flatten();
-    let named: BTreeSet<String> = (read.unwrap_or_default().statements.into_iter())
-        .filter_map(|line| match line.statement {
-            Statement::RemovePrincipal(name) => Some(name),
-            _ => None,
-        })
-        .collect();
+    let named = removed_by(script);
+    if effects.rules.certificates_end_with_principal && !named.is_empty() {
+        let has_lost_backend = |session: &&Session| {
+            let backend = session.principal().split_once(':').map(|(backend, _)| backend);
+            backend.is_some_and(|it| named.contains(it))
+                && before.is_ticket_user(session.principal())
+        };
+        end_all(
+            sessions.iter().filter(has_lost_backend).map(Session::id).collect(),
+            sessions,
+            effects,
+        );
+    }
     let existence = |name: &str| (before.principal(name).is_some(), now.principal(name).is_some());
     let is_changed = |name: &&Arc<str>| {
         let (existed, exists) = existence(name);
@@ -315,22 +361,16 @@ fn follow_providers(
 }
 
 /// Open sessions lose the roles that their principal has lost, and get those that it got; true if there are any.
-fn follow_roles(
+pub(super) fn follow_roles(
     before: &SecurityStore,
     now: &SecurityStore,
     sessions: &mut SessionTable,
     effects: &mut Effects<'_>,
 ) -> bool {
-    let changed = |name: &str| {
-        let [former, present] = [before, now].map(|store| store.common_roles_of(name));
-        (former != present).then_some((former, present))
-    };
-    let mut changed: BTreeMap<Arc<str>, Followers> = sessions
-        .principals()
-        .filter_map(|name| {
-            let (former, present) = changed(name)?;
-            Some((Arc::clone(name), Followers { former, present, ..Followers::default() }))
-        })
+    let changes = RoleChanges::between(before, now);
+    let followers = |change| Followers { change, ..Followers::default() };
+    let mut changed: BTreeMap<Arc<str>, Followers> = (sessions.principals())
+        .filter_map(|name| Some((Arc::clone(name), followers(changes.of(name)?))))
         .collect();
     if changed.is_empty() {
         return false;
@@ -344,18 +384,11 @@ fn follow_roles(
     for session in sessions.iter() {
         let Some(followers) = changed.get_mut(session.principal()) else { continue };
         followers.all.insert(session.id());
-        // A handler may have let in somebody else of the same name, with other roles.
-        if may_gain(session.principal())
-            && followers.former.iter().all(|role| session.roles().contains(role))
-        {
+        if may_gain(session.principal()) && followers.change.benefits(session.roles()) {
             followers.own.insert(session.id());
         }
     }
-    for Followers { former, present, all, own } in changed.into_values() {
-        let missing_in = |roles: &[String], others: &[String]| -> BTreeSet<String> {
-            roles.iter().filter(|role| !others.contains(role)).cloned().collect()
-        };
-        let (lost, got) = (missing_in(&former, &present), missing_in(&present, &former));
+    for Followers { change: RoleChange { lost, got, .. }, all, own } in changed.into_values() {
         for (of, change) in [
             (all, ProfileChange { remove_roles: lost, ..ProfileChange::default() }),
             (own, ProfileChange { add_roles: got, ..ProfileChange::default() }),
@@ -371,8 +404,7 @@ fn follow_roles(
 /// The sessions of a principal whose roles have changed.
 #[derive(Debug, Default)]
 struct Followers {
-    former: Vec<String>,
-    present: Vec<String>,
+    change: RoleChange,
     all: BTreeSet<SessionId>,
     /// Those that had at least its former roles.
     own: BTreeSet<SessionId>,

@@ -293,6 +293,7 @@ impl ControlSessions {
         effects: &mut Effects<'_>,
     ) -> Result<usize, Rejection> {
         change.check().map_err(|_| Rejection::InvalidSessionChange)?;
+        let vouches = effects.rules.mappings_ignore_chosen_properties;
         let empty = Profile::new(String::new(), Vec::new(), BTreeMap::new(), 0, context.index);
         if let Some(alone) = empty.changed_granting(change, lists) {
             alone.check_limits(lists, |_| true)?;
@@ -302,7 +303,7 @@ impl ControlSessions {
         for &id in &self.sessions {
             let Some(session) = rest.get(id) else { continue };
             let before = Arc::clone(session.profile());
-            let Some(after) = before.changed_granting(change, lists) else { continue };
+            let Some(after) = before.controlled(change, lists, vouches) else { continue };
             let growth = after.bytes().saturating_sub(before.bytes());
             if after.check_limits(lists, |_| false).is_ok()
                 && rest.check_growth(session, growth).is_ok()
@@ -332,10 +333,11 @@ impl ControlSessions {
         effects: &mut Effects<'_>,
     ) -> Result<usize, Rejection> {
         change.check().map_err(|_| Rejection::InvalidSessionChange)?;
+        let vouches = effects.rules.mappings_ignore_chosen_properties;
         let (mut changed, mut growth) = (Vec::new(), 0);
         for session in self.sessions.iter().filter_map(|id| sessions.get(*id)) {
             let before = session.profile();
-            let Some(after) = before.changed_granting(change, lists) else { continue };
+            let Some(after) = before.controlled(change, lists, vouches) else { continue };
             // All sessions get the same values, so only the first one is checked.
             after.check_limits(lists, |key| changed.is_empty() && change.set.contains_key(key))?;
             // All together, as if they had one principal.

@@ -24,7 +24,7 @@ use crate::security::rights::KnownRights;
 use crate::session::table::SessionTable;
 use crate::topic::path::TopicPath;
 use crate::topic::tree::TopicTree;
-use crate::trees::{BranchMapping, MappingRow};
+use crate::trees::{BranchMapping, MappingAuthor, MappingRow};
 
 /// Put a branch mapping in place of that of the same branch. Without rows it only removes that.
 #[derive(Debug, Clone, PartialEq)]
@@ -114,19 +114,33 @@ impl PutBranchMapping {
         let mapping = BranchMapping::new(self.branch.clone(), &self.rows)
             .map_err(|_| Rejection::InvalidBranchMapping)?;
         let sender = sessions.get(context.origin.session);
-        let rights =
-            sender.map(|it| rights.of(configuration.security(), Identity::of(it.profile())));
+        let author =
+            sender.filter(|_| context.rules.mappings_have_authors).map(|it| MappingAuthor {
+                principal: it.principal().to_owned(),
+                roles: it.roles().to_vec(),
+                is_suspended: false,
+            });
+        let mut rights_of = |identity| rights.of(configuration.security(), identity);
+        let lasting = author.as_ref().map(|author| rights_of(author.identity()));
+        let rights = sender.map(|it| rights_of(Identity::of(it.profile())));
+        // A permission that a session has only by its properties cannot be checked again later.
+        if let Some((lasting, rights)) = lasting.as_ref().zip(rights.as_ref())
+            && mapping.forbidden_target(lasting) != mapping.forbidden_target(rights)
+        {
+            return Err(Rejection::PermissionDenied);
+        }
         // Its host may not have known the one that is replaced.
         let may_expose = |row: &MappingRow| {
             let target = MappingRow::exposed_branch(row.filter(), row.target());
             rights.as_ref().is_some_and(|rights| rights.may(PathPermission::ExposeBranch, target))
         };
         let former = configuration.trees().get(&self.branch);
-        if former.is_some_and(|former| !former.rows().iter().all(may_expose)) {
+        // Nobody may be able to expose the targets of a suspended one.
+        if former.is_some_and(|it| !it.is_suspended() && !it.rows().iter().all(may_expose)) {
             return Err(Rejection::PermissionDenied);
         }
         let former = Arc::new(configuration.trees().clone());
-        if !configuration.trees_mut().put(mapping)? {
+        if !configuration.trees_mut().put(mapping.by(author))? {
             return Ok(Outcome::Unchanged);
         }
         let kept = former.bytes_after_change(&self.branch);

@@ -1,12 +1,11 @@
 //! What changes once in the life of a cluster, when it reaches the level of safe defaults.
 
-use std::collections::BTreeSet;
-
-use super::authors::renew_authors;
+use super::authors::Authors;
+use super::change_security::follow_roles;
 use super::credentials::end_all;
 use super::withdraw::{all_concerned, withdraw};
 use crate::configuration::Configuration;
-use crate::context::Effects;
+use crate::context::{Context, Effects};
 use crate::effect::Effect;
 use crate::security::store::PRINCIPAL_REMOVED;
 use crate::session::record::Session;
@@ -14,25 +13,48 @@ use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 use crate::views::ViewTable;
 
-/// Takes away what sessions, views and policies have only because an earlier level has allowed it.
+/// Takes away what sessions, views, policies and mappings have only because an earlier level has allowed it.
+///
+/// The rise is a revision of the rules, so an absent client is reset only if its own rights have changed.
 pub(crate) fn adopt_safe_defaults(
     topics: &mut TopicTree,
     sessions: &mut SessionTable,
     views: &mut ViewTable,
     configuration: &mut Configuration,
+    context: &Context,
     effects: &mut Effects<'_>,
 ) {
-    // Under the default rules, nobody has anything that is now forbidden.
-    if configuration.security().version() == 0 {
+    let before = configuration.security().store().clone();
+    // A new cluster begins with the safe defaults.
+    if !before.is_lenient() {
         return;
     }
-    // A change of rights resets the clients that are away, so it is counted only if a template becomes private.
-    if !configuration.security().store().closed_prefixes(&BTreeSet::new()).is_empty() {
-        configuration.count_change_of_rights();
-        effects.push(Effect::Configuration);
-    }
+    keep_assigned_properties(sessions, configuration);
+    configuration.adopt_safe_defaults(context.index, context.wall_time_ms);
+    effects.push(Effect::Configuration);
     let is_removed = |session: &&Session| session.properties().contains_key(PRINCIPAL_REMOVED);
     end_all(sessions.iter().filter(is_removed).map(Session::id).collect(), sessions, effects);
-    renew_authors(configuration.security(), topics, views);
+    follow_roles(&before, configuration.security().store(), sessions, effects);
+    let suspensions = Authors { topics, views, configuration }.renew();
+    suspensions.into_iter().for_each(|effect| effects.push(effect));
     withdraw(&all_concerned(sessions), topics, sessions, configuration, effects);
+}
+
+/// Earlier levels do not record who has set a property. If a rule keeps clients from choosing its value, a controller has.
+fn keep_assigned_properties(sessions: &mut SessionTable, configuration: &Configuration) {
+    let (store, trees) = (configuration.security().store(), configuration.trees());
+    if trees.is_empty() {
+        return;
+    }
+    let marked = |session: &Session| {
+        let named = session.properties().iter().filter(|(key, _)| trees.names(key));
+        let assigned = named.filter(|(key, value)| store.trusts(key, value) == Some(false));
+        Some((
+            session.id(),
+            session.profile().with_assigned(assigned.map(|(key, _)| key.as_str()))?,
+        ))
+    };
+    for (id, profile) in sessions.iter().filter_map(marked).collect::<Vec<_>>() {
+        sessions.change(id, |session| session.set_profile(profile));
+    }
 }

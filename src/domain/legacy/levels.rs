@@ -194,6 +194,7 @@ impl Statement {
             Self::TrustAuthority { authority, .. } if authority.alternative_name.is_some() => {
                 FAIR_SHARES
             }
+            Self::AdoptSafeDefaults => FeatureLevel::SAFE_DEFAULTS,
             _ if self.needs_level_7() => BUDGETS,
             _ => FeatureLevel::OLDEST,
         }
@@ -218,6 +219,7 @@ impl Statement {
             | Self::RemoveLimit(_)
             | Self::LimitIdentities { .. }
             | Self::SetSafeguard { .. }
+            | Self::AdoptSafeDefaults
             | Self::TrustAuthority { .. }
             | Self::RemoveAuthority(_)
             | Self::TrustIssuer { .. }

@@ -162,6 +162,16 @@ pub struct Rules {
     pub certificates_end_with_principal: bool,
     /// A new lineage raises the sequences of locks beyond those of any lost entry. Earlier they can repeat.
     pub new_lineage_raises_fencing_tokens: bool,
+    /// A login has only the roles that it was given. Earlier every stored principal and user of a handler also gets `CLIENT`.
+    pub logins_have_only_given_roles: bool,
+    /// `{$Subject}` is not filled if users from two sources could get the same branch. Earlier they share it.
+    pub subjects_have_one_source: bool,
+    /// A stored rule with a wildcard restricts the paths that it matches. Earlier it applies only to its literal path.
+    pub wildcard_rules_restrict: bool,
+    /// Branch mappings ignore the properties that a client has chosen, unless a rule trusts them. Earlier they see all.
+    pub mappings_ignore_chosen_properties: bool,
+    /// A branch mapping applies only while its author may expose its targets. Earlier that is checked once.
+    pub mappings_have_authors: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -250,6 +260,11 @@ impl Rules {
             templates_are_private: level >= FeatureLevel::SAFE_DEFAULTS.0,
             certificates_end_with_principal: level >= FeatureLevel::SAFE_DEFAULTS.0,
             new_lineage_raises_fencing_tokens: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            logins_have_only_given_roles: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            subjects_have_one_source: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            wildcard_rules_restrict: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            mappings_ignore_chosen_properties: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            mappings_have_authors: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 
@@ -258,6 +273,10 @@ impl Rules {
         Leniency {
             has_optional_safeguards: !self.safeguards_always_apply,
             has_open_templates: !self.templates_are_private,
+            gives_client_role: !self.logins_have_only_given_roles,
+            shares_subjects: !self.subjects_have_one_source,
+            ignores_wildcards: !self.wildcard_rules_restrict,
+            maps_chosen_properties: !self.mappings_ignore_chosen_properties,
         }
     }
 

@@ -30,6 +30,8 @@ pub enum Rule {
     Isolated(String),
     /// The path or an ancestor is the prefix of a template, and the roles have no assignment that covers it.
     Private(String),
+    /// A stored rule with this wildcard pattern takes the permission away.
+    Wildcard(String),
     /// No path decides; the roles that have the permission by default.
     Default(Vec<String>),
 }
@@ -91,6 +93,25 @@ impl SecurityStore {
         path: &str,
     ) -> (bool, Rule) {
         let roles = self.closure(identity.roles());
+        let wildcards = self.wildcard_rules(&roles);
+        let (is_permitted, rule) = self.explain_literally(identity, roles, permission, path);
+        let place = match &rule {
+            Rule::Path(path, _) | Rule::Template { path, .. } => path.as_str(),
+            _ => "",
+        };
+        match wildcards.into_iter().find(|it| is_permitted && it.denies(permission, path, place)) {
+            Some(wildcard) => (false, Rule::Wildcard(wildcard.pattern)),
+            None => (is_permitted, rule),
+        }
+    }
+
+    fn explain_literally(
+        &self,
+        identity: Identity<'_>,
+        roles: BTreeSet<&str>,
+        permission: PathPermission,
+        path: &str,
+    ) -> (bool, Rule) {
         let bound = self.bound_for(identity, &roles);
         let closed = self.closed_prefixes(&roles);
         for place in upwards(path) {
@@ -205,6 +226,12 @@ impl fmt::Display for Rule {
                 write!(
                     to,
                     "{path} is the prefix of a template: default path permissions do not count there, and the roles have no assignment"
+                )
+            }
+            Self::Wildcard(pattern) => {
+                write!(
+                    to,
+                    "the stored rule for {pattern} lacks the permission; replace it with a rule without a wildcard"
                 )
             }
             Self::Default(roles) => {

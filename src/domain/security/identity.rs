@@ -43,6 +43,8 @@ pub enum Unfilled {
     TooLong,
     /// The value of this property is not a legal list.
     NoList(String),
+    /// A user from another source would get the same path.
+    Shared,
 }
 
 impl<'a> Identity<'a> {
@@ -96,6 +98,9 @@ impl SecurityStore {
         template: &PathTemplate,
         identity: Identity<'_>,
     ) -> Result<Vec<String>, Unfilled> {
+        if self.is_shared(template, identity.principal) {
+            return Err(Unfilled::Shared);
+        }
         let Some(key) = template.list() else {
             return Ok(vec![self.fill_once(template, identity, "")?]);
         };
@@ -152,10 +157,7 @@ impl SecurityStore {
         match segment {
             TemplateSegment::Literal(text) => (text, text),
             TemplateSegment::Principal => ("$Principal", principal),
-            // Any other colon is part of the name: `x:ann` must not get the branch of `ann`.
-            TemplateSegment::Subject => {
-                ("$Subject", self.split_external(principal).map_or(principal, |(_, it)| it))
-            }
+            TemplateSegment::Subject => ("$Subject", self.subject_of(principal)),
             TemplateSegment::Property(key) => (key, identity.property(key).unwrap_or_default()),
             TemplateSegment::Escaped(inner) => self.value_of(inner, identity, element),
             TemplateSegment::Each(key) => (key, element),
@@ -228,6 +230,8 @@ impl fmt::Display for Unfilled {
             Self::NoList(key) => {
                 write!(to, "{key} is not a JSON array of at most {LIST_ELEMENTS_MAX} names")
             }
+            Self::Shared => to
+                .write_str("users from several sources would share its branches; use {$Principal}"),
             Self::TooLong => write!(to, "the path would have more than {PATH_BYTES_MAX} bytes"),
         }
     }

@@ -17,3 +17,4 @@ pub mod rights;
 pub mod script;
 pub mod store;
 pub mod template;
+mod wildcards;

@@ -9,7 +9,9 @@ use super::logins::Logins;
 use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
 use super::store::{ConsoleTokens, Leniency, SecurityStore};
 use crate::id::Index;
+use crate::legacy::Rules;
 use crate::limits;
+use crate::node::feature_level::FeatureLevel;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,18 +104,31 @@ impl VersionedStore {
         Arc::make_mut(&mut self.store).console_tokens_mut()
     }
 
-    /// Takes the rules of the cluster's feature level.
+    /// Takes the rules of a restored state's or a new cluster's feature level. The versions before a kept rise remain lenient.
     pub(crate) fn follow_level(&mut self, leniency: Leniency) {
-        for store in [&mut self.store, &mut self.base] {
-            if store.leniency != leniency {
-                Arc::make_mut(store).leniency = leniency;
+        let rise = Statement::AdoptSafeDefaults.to_string();
+        let has_risen =
+            self.revisions.iter().any(|it| it.principal.is_empty() && *it.script == rise);
+        let of_base = if has_risen { Rules::of(FeatureLevel::SERVED).leniency() } else { leniency };
+        for (store, leniency) in [(&mut self.store, leniency), (&mut self.base, of_base)] {
+            let store = Arc::make_mut(store);
+            store.leniency = leniency;
+            if self.version == 0 {
+                store.follow_defaults(leniency);
             }
         }
     }
 
-    /// Counts a change of the permissions of roles that no script has made.
-    pub(crate) fn count_change_of_rights(&mut self) {
-        self.rights_version = self.rights_version.wrapping_add(1);
+    /// Makes the revision with which a cluster reaches the level of safe defaults.
+    pub(crate) fn adopt_safe_defaults(&mut self, at: Index, wall_time_ms: u64) {
+        let (version, script) = (self.version + 1, Statement::AdoptSafeDefaults.to_string().into());
+        let principal = String::new();
+        let revision =
+            Revision { id: 0, version, at, wall_time_ms, principal, replaces: false, script };
+        // It is refused only if the last administrator has no room for `CLIENT`, and depends on that role.
+        if self.change(revision).is_err() {
+            self.follow_level(Leniency::default());
+        }
     }
 
     /// Takes the quotas of other rules, without a new version.
@@ -146,7 +161,12 @@ impl VersionedStore {
     }
 
     fn is_revoked_since(&self, entry: u64, principal: &str) -> bool {
-        self.logins.revocation(principal).is_some_and(|record| record.entry > entry)
+        // The user of a ticket depends on its backend.
+        let backend =
+            principal.split_once(':').map(|(name, _)| name).filter(|_| !self.store.is_lenient());
+        let mut records =
+            backend.into_iter().chain([principal]).filter_map(|it| self.logins.revocation(it));
+        records.any(|record| record.entry > entry)
     }
 
     /// Whether versions of the rules after an entry of the log may have changed a principal.
@@ -160,7 +180,7 @@ impl VersionedStore {
         let name = quoted(principal);
         let provider = principal.split_once(':').map(|(provider, _)| quoted(provider));
         let may_concern = |line: &str| {
-            let of_all = ["remove token", "set authentication", "set roles for"];
+            let of_all = ["remove token", "set authentication", "set roles for", "adopt"];
             line.contains(&name)
                 || provider.as_ref().is_some_and(|provider| line.contains(provider.as_str()))
                 || line.ends_with(']') && line.contains(" anonymous connections")
@@ -328,12 +348,7 @@ impl VersionedStore {
 
     /// Whether a principal, its backend or its provider was removed or revoked since the `former` store.
     pub(crate) fn has_dismissed(&self, former: &Self, principal: &str) -> bool {
-        let standing = |Self { store, logins, .. }: &Self| {
-            let is_known = store.principal(principal).is_some()
-                || store.split_external(principal).is_some()
-                || store.is_ticket_user(principal);
-            (is_known, logins.revocation(principal))
-        };
+        let standing = |it: &Self| (it.store.knows(principal), it.logins.revocation(principal));
         standing(self) != standing(former)
     }
 

@@ -20,6 +20,7 @@ use super::permission::{GlobalPermission, GlobalPermissions, PathPermission, Pat
 use super::revisions::VersionedStore;
 use super::store::SecurityStore;
 use super::template::PathTemplate;
+use super::wildcards::WildcardRule;
 
 /// What a client may do, ready to be asked often.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -37,6 +38,7 @@ struct Shared {
     /// What the roles are assigned together, by path.
     assigned: BTreeMap<String, PathPermissions>,
     isolated: OrdSet<String>,
+    wildcards: Vec<WildcardRule>,
     /// The groups of shared subscriptions that are reserved for any roles.
     reserved: OrdMap<String, Vec<String>>,
     /// The groups among them that are reserved for one of these roles.
@@ -96,7 +98,11 @@ impl Rights {
     /// Whether a permission is given at a path; the empty path is the whole tree.
     #[must_use]
     pub fn may(&self, permission: PathPermission, path: &str) -> bool {
-        self.decided_everywhere(permission).unwrap_or_else(|| self.at(path).has(permission))
+        self.decided_everywhere(permission).unwrap_or_else(|| {
+            let (place, assigned) = self.decision_at(path);
+            assigned.has(permission)
+                && !self.shared.wildcards.iter().any(|rule| rule.denies(permission, path, place))
+        })
     }
 
     /// Whether a permission is given at a path and at every one below it; the empty path is the whole tree.
@@ -107,6 +113,7 @@ impl Rights {
         self.may(permission, branch)
             && self.assigned_below(branch).all(|(_, set)| set.has(permission))
             && isolated.all(|path| self.assigned_at(path).is_some())
+            && !self.shared.wildcards.iter().any(|rule| rule.may_deny_in(permission, branch))
     }
 
     /// Whether both rights give a permission at the same paths of a branch.
@@ -118,7 +125,10 @@ impl Rights {
                 .take_while(|path| is_below(path, branch))
                 .chain(rights.assigned_below(branch).map(|it| it.0))
         });
-        places.chain([branch]).all(|path| self.may(permission, path) == other.may(permission, path))
+        self.shared.wildcards == other.shared.wildcards
+            && places
+                .chain([branch])
+                .all(|path| self.may(permission, path) == other.may(permission, path))
     }
 
     /// Whether a permission is given at a path or at some path below it; the empty path is the whole tree.
@@ -132,7 +142,8 @@ impl Rights {
     /// then receives nothing that subscriptions to those paths would not.
     #[must_use]
     pub fn may_select_readable_in(&self, branch: &str) -> bool {
-        let all = self.assigned_below(branch).map(|(_, set)| set).chain([self.at(branch)]);
+        let all =
+            self.assigned_below(branch).map(|(_, set)| set).chain([self.decision_at(branch).1]);
         let mut readable = all.filter(|set| set.has(PathPermission::ReadTopic)).peekable();
         readable.peek().is_some() && readable.all(|set| set.has(PathPermission::SelectTopic))
     }
@@ -208,16 +219,17 @@ impl Rights {
         [format!("{global} globally"), format!("{default} by default")].into_iter().chain(paths)
     }
 
-    fn at(&self, path: &str) -> PathPermissions {
+    /// The nearest path that decides, which is empty if none does, and the permissions there.
+    fn decision_at<'a>(&self, path: &'a str) -> (&'a str, PathPermissions) {
         for place in upwards(path) {
             if let Some(assigned) = self.assigned_at(place) {
-                return assigned;
+                return (place, assigned);
             }
             if self.shared.isolated.contains(place) {
-                return PathPermissions::default();
+                return (place, PathPermissions::default());
             }
         }
-        self.shared.default
+        ("", self.shared.default)
     }
 
     /// What is assigned at exactly this path, literally and by templates.
@@ -324,7 +336,7 @@ impl SecurityStore {
         let bound_properties = self.bound_properties().map(str::to_owned).collect();
         let mut rights = Shared { isolated, reserved, bound_properties, ..Shared::default() };
         rights.safeguards = self.enabled_safeguards();
-        rights.isolated.extend(self.closed_prefixes(&roles).into_iter().map(str::to_owned));
+        rights.wildcards = self.wildcard_rules(&roles);
         for (group, admitted) in self.reserved() {
             if admitted.iter().any(|role| roles.contains(role.as_str())) {
                 rights.joinable.insert(group.clone());
@@ -335,6 +347,10 @@ impl SecurityStore {
             rights.bound_properties.retain(|key| !role.assignable.contains(key));
             rights.limits = rights.limits.and(role.limits);
             rights.default = rights.default.and(role.paths.unwrap_or_default());
+        }
+        // Roles without default permissions keep equal rights, so that their absent clients resume without a reset.
+        if rights.default != PathPermissions::default() {
+            rights.isolated.extend(self.closed_prefixes(&roles).into_iter().map(str::to_owned));
         }
         for (path, assigned) in self.paths() {
             let own = assigned.iter().filter(|(role, _)| roles.contains(role.as_str()));

@@ -71,7 +71,8 @@ pub const TOKEN_DIGEST: &str = "$TokenDigest";
 /// The property with the keys of those that the session's credentials have given it, separated by spaces. Other credentials
 /// take them away. It is set from feature level 6 on.
 pub const GRANTED: &str = "$Granted";
-/// The property with the keys of the granted lists that only a controller has set. Renewed credentials do not take them away.
+/// The property with the keys of those that only a controller has set. Renewed credentials do not take them away. Before feature
+/// level 9, it names only lists.
 pub const ASSIGNED: &str = "$Assigned";
 
 /// What a session was opened with, and the changes of its roles and properties since.
@@ -195,6 +196,9 @@ impl Profile {
         let kept = kept.filter(|key| lists.contains(key) && !given.contains_key(*key));
         let set = kept.filter_map(|key| Some((key.to_owned(), self.properties.get(key)?.clone())));
         let kept = ProfileChange { set: set.collect(), ..ProfileChange::default() };
+        let others = assigned.into_iter().flat_map(|keys| keys.split(' '));
+        let others: Vec<&str> =
+            others.filter(|key| !self.is_granted(key) && !given.contains_key(*key)).collect();
         let mut properties = self.properties.clone();
         let former = properties.remove(GRANTED).unwrap_or_default();
         // A client may have chosen a property without a name.
@@ -203,6 +207,7 @@ impl Profile {
             properties.remove(key);
         }
         properties.extend(given.clone());
+        properties.extend((!others.is_empty()).then(|| (ASSIGNED.to_owned(), others.join(" "))));
         // A client repeats a renewal whose answer was lost, which must not undo a controller's later change.
         if given.get(TOKEN_DIGEST).is_some_and(|it| Some(it) == self.properties.get(TOKEN_DIGEST)) {
             for key in lists.iter().filter(|key| given.contains_key(**key) && self.is_granted(key))
@@ -272,6 +277,37 @@ impl Profile {
             granting.set.insert(property.to_owned(), keys.join(" "));
         }
         self.changed(&granting)
+    }
+
+    /// As [`Self::changed_granting`], and with `vouches` the properties that the change sets become assigned.
+    pub(crate) fn controlled(
+        &self,
+        change: &ProfileChange,
+        lists: &BTreeSet<&str>,
+        vouches: bool,
+    ) -> Option<Self> {
+        let changed = self.changed_granting(change, lists);
+        let set = change.set.keys().map(String::as_str);
+        let vouched =
+            vouches.then(|| changed.as_ref().unwrap_or(self).with_assigned(set)).flatten();
+        vouched.or(changed)
+    }
+
+    /// The same with these further keys in [`ASSIGNED`], and without those of removed properties; none if that changes nothing.
+    pub(crate) fn with_assigned<'a>(&'a self, keys: impl Iterator<Item = &'a str>) -> Option<Self> {
+        let former = self.properties.get(ASSIGNED).map_or("", String::as_str);
+        let former: BTreeSet<&str> = former.split_terminator(' ').collect();
+        let new = keys.filter(|key| !key.starts_with('$') && !self.is_granted(key));
+        let is_there = |key: &&str| self.properties.contains_key(*key) || self.is_granted(key);
+        let assigned: BTreeSet<&str> = former.iter().copied().chain(new).filter(is_there).collect();
+        if assigned == former {
+            return None;
+        }
+        let mut properties = self.properties.clone();
+        properties.remove(ASSIGNED);
+        let text = Vec::from_iter(assigned).join(" ");
+        properties.extend((!text.is_empty()).then(|| (ASSIGNED.to_owned(), text)));
+        Some(Self { properties, ..self.clone() }.sealed())
     }
 
     /// Checks the limits. Only the properties that `is_new` accepts are measured: a list may outlast its template, and must

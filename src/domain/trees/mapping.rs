@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::vouched::Vouched;
 use crate::hash::{ItemKind, digest, item};
 use crate::limits;
 use crate::outcome::Rejection;
 use crate::security::identity::Identity;
+use crate::security::permission::PathPermission;
+use crate::security::rights::Rights;
 use crate::security::store::SecurityStore;
 use crate::security::template::{PathTemplate, TemplateSegment};
 use crate::session::filter::{Filtered, SessionFilter, SessionFilterError};
@@ -31,6 +34,24 @@ pub struct BranchMapping {
     keys: BTreeSet<Arc<str>>,
     /// Estimated memory.
     bytes: usize,
+    /// `None` before feature level 9.
+    author: Option<MappingAuthor>,
+}
+
+/// Who has put a branch mapping. The roles follow those of the principal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MappingAuthor {
+    /// Empty is anonymous.
+    pub principal: String,
+    pub roles: Vec<String>,
+    /// The roles may not expose all targets, so the mapping applies to nobody.
+    pub is_suspended: bool,
+}
+
+impl MappingAuthor {
+    pub(crate) fn identity(&self) -> Identity<'_> {
+        Identity::named(&self.principal, &self.roles)
+    }
 }
 
 /// One row of a branch mapping.
@@ -136,7 +157,42 @@ impl BranchMapping {
             });
         }
         let bytes = ROW_BYTES * (1 + parsed.len()) + texts + compiled;
-        Ok(Self { branch, rows: parsed, keys, bytes })
+        Ok(Self { branch, rows: parsed, keys, bytes, author: None })
+    }
+
+    /// The same mapping by another author.
+    #[must_use]
+    pub(crate) fn by(self, author: Option<MappingAuthor>) -> Self {
+        Self { author, ..self }
+    }
+
+    /// Who has put it; `None` before feature level 9.
+    #[must_use]
+    pub fn author(&self) -> Option<&MappingAuthor> {
+        self.author.as_ref()
+    }
+
+    /// Whether it applies to nobody, because its author may no longer expose its targets.
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.author.as_ref().is_some_and(|author| author.is_suspended)
+    }
+
+    /// The first target that these rights may not expose.
+    pub(crate) fn forbidden_target(&self, rights: &Rights) -> Option<&str> {
+        let exposed =
+            self.rows.iter().map(|row| MappingRow::exposed_branch(&row.text, &row.target));
+        // Many rows may lead to one branch.
+        let mut exposed = exposed.collect::<BTreeSet<_>>().into_iter();
+        exposed.find(|branch| !rights.may_in_branch(PathPermission::ExposeBranch, branch))
+    }
+
+    /// Whether a target has `{$Subject}`.
+    pub(crate) fn has_subject(&self) -> bool {
+        let templates = self.rows.iter().filter_map(|row| row.template.as_ref());
+        templates
+            .flat_map(PathTemplate::segments)
+            .any(|it| *it.unescaped() == TemplateSegment::Subject)
     }
 
     /// The branch of the session tree.
@@ -165,6 +221,10 @@ impl BranchMapping {
         store: &SecurityStore,
         work: &mut Work,
     ) -> Result<Option<TopicPath>, Rejection> {
+        if self.is_suspended() {
+            return Ok(None);
+        }
+        let session = &Vouched { session, store };
         for row in &self.rows {
             let segments = row.template.as_ref().map_or(0, |it| it.segments().len());
             if !work.spend(|| row.filter.work(session).saturating_add(segments * SEGMENT_WORK)) {
@@ -180,7 +240,7 @@ impl BranchMapping {
     }
 
     /// The properties that its filters name.
-    pub(super) fn keys(&self) -> &BTreeSet<Arc<str>> {
+    pub(crate) fn keys(&self) -> &BTreeSet<Arc<str>> {
         &self.keys
     }
 
@@ -192,11 +252,24 @@ impl BranchMapping {
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let texts = |row: &MappingRow| (row.text.clone(), row.target.clone());
         self.branch == other.branch
+            && self.author == other.author
             && self.rows.len() == other.rows.len()
             && self.rows.iter().map(texts).eq(other.rows.iter().map(texts))
     }
 
-    /// Its item of the state hash.
+    /// The item of the state hash for its author, which includes the rows of a suspended mapping.
+    pub(super) fn author_item(&self) -> Option<u64> {
+        let MappingAuthor { principal, roles, is_suspended } = self.author.as_ref()?;
+        let texts = std::iter::once(principal).chain(roles);
+        Some(texts.fold(self.item(), |before, text| {
+            item(
+                ItemKind::BranchMapping,
+                [before, digest(text.as_bytes()), u64::from(*is_suspended), 0],
+            )
+        }))
+    }
+
+    /// The item of the state hash for its rows.
     pub(super) fn item(&self) -> u64 {
         let text = |text: &str| digest(text.as_bytes());
         self.rows.iter().fold(text(self.branch.as_str()), |before, row| {
@@ -243,6 +316,9 @@ impl MappingRow {
             .filter_map(|key| Some((key.to_owned(), session.property(key)?.into_owned())))
             .collect();
         let principal = session.property("$Principal").unwrap_or_default();
+        if !store.may_map_subject(template, &principal, session.roles()) {
+            return None;
+        }
         let paths = store.fill(template, Identity::granted(&principal, &[], &properties)).ok()?;
         TopicPath::parse(paths.first()?).ok()
     }

@@ -17,21 +17,25 @@ mod past;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod vouched;
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 
-pub use self::mapping::{BranchMapping, MappingError, MappingRow};
+pub use self::mapping::{BranchMapping, MappingAuthor, MappingError, MappingRow};
 pub use self::past::{PastTree, TreeChange};
 pub use self::tree::{SessionTree, TreePart, TreeParts};
+pub(crate) use self::vouched::can_be_chosen;
 use crate::effect::{Effect, Event, SessionChange};
 use crate::hash::{ItemKind, ItemSum, item};
 use crate::limits::Limit;
 use crate::outcome::Rejection;
+use crate::security::revisions::VersionedStore;
+use crate::security::rights::KnownRights;
 use crate::security::store::SecurityStore;
 use crate::session::filter::Filtered;
-use crate::session::profile::Profile;
+use crate::session::profile::{ASSIGNED, GRANTED, Profile};
 use crate::session::table::SessionTable;
 use crate::topic::path::TopicPath;
 
@@ -48,10 +52,12 @@ pub struct SessionTrees {
     keys: OrdMap<Arc<str>, u32>,
     /// Estimated memory of them.
     bytes: usize,
+    /// Of the mappings that apply.
     sum: ItemSum,
+    authors: ItemSum,
 }
 
-/// Each change has another version, so the hash tells all apart.
+/// Each change has another version, so the hash tells all apart. Past mappings are rebuilt without their authors.
 impl PartialEq for SessionTrees {
     fn eq(&self, other: &Self) -> bool {
         (self.version, self.sum) == (other.version, other.sum)
@@ -79,7 +85,7 @@ impl SessionTrees {
         self.bytes
     }
 
-    /// The mappings, in the order of their branches.
+    /// The mappings, including suspended ones, in the order of their branches.
     pub fn iter(&self) -> impl Iterator<Item = &BranchMapping> {
         self.mappings.values().map(AsRef::as_ref)
     }
@@ -131,6 +137,49 @@ impl SessionTrees {
         Ok(true)
     }
 
+    /// Gives mappings the authors that `changed` returns. That suspends none of them before the next [review](Self::review).
+    pub(crate) fn change_authors(
+        &mut self,
+        changed: impl Fn(&BranchMapping) -> Option<MappingAuthor>,
+    ) {
+        let changes: Vec<_> =
+            self.iter().filter_map(|it| Some((it.branch().clone(), changed(it)?))).collect();
+        for (branch, author) in changes {
+            self.set_author(&branch, author);
+        }
+    }
+
+    /// Suspends the mappings whose authors may not expose their targets, and resumes the others. For sessions, each of these is
+    /// a change of a mapping.
+    pub(crate) fn review(&mut self, security: &VersionedStore) -> Vec<Effect> {
+        let (mut known, mut effects) = (KnownRights::default(), Vec::new());
+        for mapping in self.clone().iter() {
+            let Some(author) = mapping.author() else { continue };
+            let is_suspended =
+                mapping.forbidden_target(&known.of(security, author.identity())).is_some();
+            if is_suspended != author.is_suspended {
+                let (former, kept) =
+                    (Arc::new(self.clone()), self.bytes_after_change(mapping.branch()));
+                effects.push(Effect::BranchMappings { former, kept });
+                self.set_author(mapping.branch(), MappingAuthor { is_suspended, ..author.clone() });
+                self.version = self.version.wrapping_add(1);
+            }
+        }
+        effects
+    }
+
+    fn set_author(&mut self, branch: &TopicPath, author: MappingAuthor) {
+        if let Some(mapping) = self.get(branch).cloned() {
+            self.remove(branch);
+            self.insert(mapping.by(Some(author)));
+        }
+    }
+
+    /// Whether a filter names a property.
+    pub(crate) fn names(&self, key: &str) -> bool {
+        self.keys.contains_key(key)
+    }
+
     /// The mappings after so many changes; `None` if two are for one branch, or one has no rows.
     #[must_use]
     pub fn of_version(version: u32, mappings: Vec<BranchMapping>) -> Option<Self> {
@@ -168,14 +217,19 @@ impl SessionTrees {
 
     /// Counts that others may have changed what a session sees, for each session of which one of the events changed a
     /// property that a filter names. Changes of roles and principals are counted anyway.
-    pub(crate) fn follow(&self, events: &[Event], sessions: &mut SessionTable) {
+    pub(crate) fn follow(
+        &self,
+        events: &[Event],
+        sessions: &mut SessionTable,
+        store: &SecurityStore,
+    ) {
         if self.is_empty() {
             return;
         }
         for event in events {
             if let Effect::Session(changed) = &event.effect
                 && let SessionChange::Changed { before } = &changed.change
-                && self.may_differ(before, &changed.profile)
+                && self.may_differ(before, &changed.profile, store)
             {
                 sessions.change(changed.session, |session| {
                     session.selected_by_others = session.selected_by_others.wrapping_add(1);
@@ -185,11 +239,16 @@ impl SessionTrees {
     }
 
     /// A session has few properties, and the filters may name many.
-    fn may_differ(&self, before: &Profile, after: &Profile) -> bool {
+    fn may_differ(&self, before: &Profile, after: &Profile, store: &SecurityStore) -> bool {
+        let is_vouched = |profile: &Profile, key: &str| {
+            let lists = [GRANTED, ASSIGNED].into_iter().filter_map(|it| profile.properties.get(it));
+            store.is_lenient() || lists.flat_map(|keys| keys.split(' ')).any(|it| it == key)
+        };
         let names_change = |these: &Profile, those: &Profile| {
-            let mut properties = these.properties.iter();
-            properties.any(|(key, value)| {
-                those.properties.get(key) != Some(value) && self.keys.contains_key(key.as_str())
+            let mut named = these.properties.iter().filter(|(key, _)| self.names(key));
+            named.any(|(key, value)| {
+                those.properties.get(key) != Some(value)
+                    || is_vouched(these, key) != is_vouched(those, key)
             })
         };
         names_change(before, after) || names_change(after, before)
@@ -197,7 +256,12 @@ impl SessionTrees {
 
     fn insert(&mut self, mapping: BranchMapping) {
         self.bytes += mapping.bytes();
-        self.sum.add(mapping.item());
+        if !mapping.is_suspended() {
+            self.sum.add(mapping.item());
+        }
+        if let Some(item) = mapping.author_item() {
+            self.authors.add(item);
+        }
         for key in mapping.keys() {
             let count = self.keys.get(key).copied().unwrap_or_default();
             self.keys.insert(Arc::clone(key), count + 1);
@@ -208,7 +272,12 @@ impl SessionTrees {
     fn remove(&mut self, branch: &TopicPath) {
         if let Some(mapping) = self.mappings.remove(branch) {
             self.bytes -= mapping.bytes();
-            self.sum.remove(mapping.item());
+            if !mapping.is_suspended() {
+                self.sum.remove(mapping.item());
+            }
+            if let Some(item) = mapping.author_item() {
+                self.authors.remove(item);
+            }
             for key in mapping.keys() {
                 if let Some(count) = self.keys.remove(key)
                     && count > 1
@@ -223,15 +292,18 @@ impl SessionTrees {
     pub(crate) fn hash(&self) -> u64 {
         match self.version {
             0 => 0,
-            version => {
-                self.sum.value().wrapping_add(item(ItemKind::SessionTrees, [version.into()]))
-            }
+            version => self
+                .sum
+                .value()
+                .wrapping_add(self.authors.value())
+                .wrapping_add(item(ItemKind::SessionTrees, [version.into()])),
         }
     }
 
     /// Computes the same from nothing.
     pub(crate) fn recomputed_hash(&self) -> u64 {
-        let sum = self.iter().map(BranchMapping::item).collect();
-        Self { sum, ..self.clone() }.hash()
+        let sum = self.iter().filter(|it| !it.is_suspended()).map(BranchMapping::item).collect();
+        let authors = self.iter().filter_map(BranchMapping::author_item).collect();
+        Self { sum, authors, ..self.clone() }.hash()
     }
 }

@@ -85,7 +85,7 @@ impl SessionTrees {
                 }
                 TreeChange::Profile { before, after } => {
                     profile = before;
-                    trees.may_differ(before, after)
+                    trees.may_differ(before, after, store)
                 }
             };
             if is_counted {

@@ -14,6 +14,9 @@ struct Session(&'static [(&'static str, &'static str)]);
 
 impl Filtered for Session {
     fn property(&self, key: &str) -> Option<Cow<'_, str>> {
+        if key == GRANTED {
+            return Some(Vec::from_iter(self.0.iter().map(|(own, _)| *own)).join(" ").into());
+        }
         self.0.iter().find(|(own, _)| *own == key).map(|(_, value)| (*value).into())
     }
 

@@ -205,6 +205,15 @@ pub(super) fn templates_are_private(fixture: &mut Fixture) -> [bool; 4] {
     })
 }
 
+/// Returns whose earlier credentials are refused: a removed principal's, those of one that was added again, and another's.
+pub(super) fn certificates_end_with_principal(fixture: &mut Fixture) -> [bool; 3] {
+    let names = ["ann", "bob", "eve"];
+    let [ann, bob, eve] = names.map(|name| format!(r#"add principal "{name}" hash "$argon2id$a""#));
+    fixture.run_script(&format!("{ann}\n{bob}\n{eve}"));
+    fixture.run_script(&format!("remove principal \"ann\"\nremove principal \"bob\"\n{bob}"));
+    names.map(|name| fixture.machine.configuration().logins().refuses(name, Some(1)))
+}
+
 #[test]
 fn the_forecast_names_what_the_rise_takes_away() {
     let mut fixture = Fixture::of_level(FeatureLevel(8));
@@ -227,7 +236,7 @@ fn the_forecast_names_what_the_rise_takes_away() {
 }
 
 /// Restarts the only member of a cluster at the level of another cluster.
-fn rise(cluster: &mut Fixture, other: &Fixture) {
+pub(super) fn rise(cluster: &mut Fixture, other: &Fixture) {
     let feature_level = other.machine.configuration().feature_level();
     let (node, _) = cluster.machine.configuration().members().named("n1").unwrap();
     let started = NodeStarted { node, incarnation: 2, feature_level };

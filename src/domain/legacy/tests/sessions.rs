@@ -2,9 +2,10 @@
 
 use super::{ANN, BOB, END_USERS};
 use crate::apply::fixture::{Fixture, ONE, TWO, open, path, plain, set, string};
-use crate::command::{AcquireLock, Command, OpenSession, ReleaseLock};
-use crate::id::SessionId;
-use crate::outcome::Rejection;
+use crate::command::archive::StoredCommand;
+use crate::command::{AcquireLock, BeginLineage, Command, OpenSession, ReleaseLock};
+use crate::id::{Lineage, SessionId};
+use crate::outcome::{Outcome, Rejection};
 use crate::session::locks::LockScope;
 use crate::session::profile::{CLIENT_ID, START_TIME};
 use crate::topic::specification::TopicType;
@@ -49,6 +50,16 @@ pub(super) fn abandoned_locks_yield(fixture: &mut Fixture) -> Option<Rejection> 
     fixture.must(ANN, acquire("writer:a"));
     fixture.detach(ANN);
     fixture.attempt(BOB, set("a", string("x")))
+}
+
+/// Returns whether the first fencing token of a new lineage is beyond the index of its command.
+pub(super) fn new_lineage_raises_fencing_tokens(fixture: &mut Fixture) -> bool {
+    fixture.must(SessionId::CLUSTER, Command::BootstrapCluster(StoredCommand::sample()));
+    fixture.must(SessionId::CLUSTER, Command::BeginLineage(BeginLineage { lineage: Lineage(77) }));
+    let Outcome::Lock { sequence: Some(token) } = fixture.send(ONE, acquire("lock")).0 else {
+        panic!("the lock is free");
+    };
+    token.entry() > fixture.entry
 }
 
 pub(super) fn acquire(name: &str) -> Command {

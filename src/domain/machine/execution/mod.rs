@@ -4,9 +4,11 @@ mod jobs;
 
 use super::{LogClock, Machine, cost};
 use crate::apply::abandoned_locks::end_holders;
+use crate::apply::authors::Authors;
 use crate::apply::deal::deal;
 use crate::apply::late_wills::superseded_wills;
 use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
+use crate::apply::revoke_logins::RevocationChange;
 use crate::apply::rise_of_level::adopt_safe_defaults;
 use crate::apply::withdraw::withdraw_wills_of_ended;
 use crate::command::authorize::authorize_as;
@@ -193,6 +195,12 @@ impl Machine {
             Command::DeriveTopics(DeriveTopics { work }) => CatchUp::With(*work as usize),
             _ => CatchUp::Nothing,
         };
+        let blocked = match &command {
+            Command::RevokeLogins(it) if it.change == RevocationChange::Block => {
+                Some(it.principal.clone())
+            }
+            _ => None,
+        };
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
         let superseded = superseded_wills(&self.sessions, &command, &self.topics, context);
         let mut decision =
@@ -213,7 +221,14 @@ impl Machine {
             && self.configuration.rules().safeguards_always_apply
         {
             let Self { topics, sessions, views, configuration, .. } = self;
-            adopt_safe_defaults(topics, sessions, views, configuration, &mut effects);
+            adopt_safe_defaults(topics, sessions, views, configuration, context, &mut effects);
+        }
+        if let Some(blocked) =
+            blocked.filter(|_| decision.is_ok() && context.rules.authors_have_present_roles)
+        {
+            let Self { topics, views, configuration, .. } = self;
+            let suspensions = Authors { topics, views, configuration }.dismiss(&blocked);
+            suspensions.into_iter().for_each(|effect| effects.push(effect));
         }
         if let Ok(outcome) = &decision
             && !self.views.is_empty()
@@ -227,7 +242,7 @@ impl Machine {
             derive(&mut self.topics, &mut self.views, security, context, &mut effects, catch_up);
         }
         let Self { topics, sessions, configuration, rights, .. } = self;
-        configuration.trees().follow(effects.own(), sessions);
+        configuration.trees().follow(effects.own(), sessions, configuration.security().store());
         withdraw_wills_of_ended(effects.own(), topics, sessions, configuration, rights);
         deal(effects.own_mut(), sessions, configuration, rights, context);
         effects.finish();

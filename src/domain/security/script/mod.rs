@@ -18,6 +18,7 @@
 //! | `limit each branch below "a" to 100 topics 1 MiB`, `remove limit below "a"` | either number may be left out |
 //! | `limit each identity with role "R" to 5 connections 9 sessions 1 MiB 50 writes per second`, `remove limit for role "R"` | parts may be left out, and a count may be `unlimited` |
 //! | `enable safeguard NAME`, `disable safeguard NAME` | stored rules contain them; they have no effect from feature level 9 on |
+//! | `adopt safe defaults` | written by the cluster when it reaches feature level 9; stored principals get `CLIENT` in place of all named sessions |
 //! | `set "R" includes ["S" …]` | the role has all that these have |
 //! | `isolate path "a/b"`, `deisolate path "a/b"` | nothing above the path decides about it |
 //! | `reserve shared group "G" for ["R" …]` | only these roles can be members of the group of shared subscriptions |
@@ -115,6 +116,7 @@ pub enum Statement {
     RemoveLimit(TopicPath),
     LimitIdentities { role: String, limits: RoleLimits },
     SetSafeguard { safeguard: Safeguard, is_enabled: bool },
+    AdoptSafeDefaults,
     TrustAuthority { name: String, authority: Authority },
     RemoveAuthority(String),
     TrustIssuer { name: String, issuer: Issuer },
@@ -270,6 +272,9 @@ pub enum Problem {
     /// A new role is probably a misspelling of another one.
     #[error("the role {role:?} differs from the role {other:?} only in case; use one spelling")]
     SimilarRole { role: String, other: String },
+    /// Users from two sources would get the same branch if they had the same name.
+    #[error("{0}")]
+    SharedSubject(String),
     /// A new script tries to switch a safeguard off.
     #[error("safeguards cannot be disabled; remove this statement")]
     SafeguardDisabled,
@@ -304,7 +309,7 @@ impl Statement {
             // Whose token it was is not known any more.
             Self::RemoveToken(_) | Self::Handlers(_) => true,
             Self::Anonymous { .. } | Self::AnonymousRoles(_) => principal.is_empty(),
-            Self::NamedRoles(_) => !principal.is_empty(),
+            Self::NamedRoles(_) | Self::AdoptSafeDefaults => !principal.is_empty(),
             Self::TrustAuthority { name, .. }
             | Self::RemoveAuthority(name)
             | Self::TrustIssuer { name, .. }

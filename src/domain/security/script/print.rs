@@ -73,6 +73,7 @@ impl fmt::Display for Statement {
                     if *is_enabled { "enable" } else { "disable" }
                 )
             }
+            Self::AdoptSafeDefaults => to.write_str("adopt safe defaults"),
             Self::RemoveLimit(below) => write!(to, "remove limit below {}", quoted(below.as_str())),
             Self::Isolate(path) => write!(to, "isolate path {}", quoted(path.as_str())),
             Self::Deisolate(path) => write!(to, "deisolate path {}", quoted(path.as_str())),

@@ -1,6 +1,7 @@
 //! Statements that are legal, but probably do not mean what their author thinks.
 
 use super::{Problem, Script, ScriptError, ScriptLine, Statement, quoted};
+use crate::security::wildcards::wildcard_in;
 
 impl Script {
     /// Refuses a rule whose path looks like a pattern. It would apply only to its literal path, so one that is meant to close a
@@ -37,11 +38,4 @@ impl Script {
             ))
         })
     }
-}
-
-/// What other brokers, or a template, would take for a wildcard or a placeholder.
-fn wildcard_in(segment: &str) -> Option<&'static str> {
-    let whole =
-        ["#", "+", "{$Principal}", "{$Subject}"].into_iter().find(|wildcard| segment == *wildcard);
-    whole.or_else(|| ["*", "%u", "%c"].into_iter().find(|wildcard| segment.contains(*wildcard)))
 }

@@ -85,6 +85,11 @@ impl SecurityStore {
             ..earlier.clone()
         };
         store.keep_credentials(self, with_removed);
+        // Every version from before feature level 9 has this rule, although no operator has chosen it.
+        if !self.gives_client_role_to_all() {
+            store.give_client_role_explicitly();
+        }
+        store.find_shared_subjects();
         store
     }
 

@@ -2,7 +2,7 @@
 
 use imbl::OrdMap;
 
-use super::{Principal, Role, SecurityStore, Token};
+use super::{Leniency, Principal, Role, SecurityStore, Token};
 use crate::limits;
 use crate::security::permission::PathPermissions;
 use crate::security::script::{
@@ -22,7 +22,9 @@ impl SecurityStore {
                 column,
                 problem,
             })
-        })
+        })?;
+        self.find_shared_subjects();
+        Ok(())
     }
 
     /// `assigned` is the number of path permissions.
@@ -157,6 +159,13 @@ impl SecurityStore {
                 let others = self.safeguards.iter().filter(|other| *other != safeguard);
                 self.safeguards = others.chain(is_enabled.then_some(safeguard)).collect();
             }
+            Statement::AdoptSafeDefaults => {
+                if self.is_lenient() {
+                    self.give_anonymous_role_explicitly();
+                }
+                self.leniency = Leniency::default();
+                self.give_client_role_explicitly();
+            }
             Statement::RemoveLimit(below) => {
                 self.quotas.remove(below.as_str());
             }
@@ -199,7 +208,7 @@ impl SecurityStore {
     fn set_trust(&mut self, key: String, trust: Trust) -> Result<(), Problem> {
         let others = self.trusted.without(&key).len();
         check_count(others, limits::TRUSTED_PROPERTIES_MAX, "trusted properties")?;
-        self.trusted.insert(key, trust);
+        self.trusted.insert(key, trust.into());
         Ok(())
     }
 

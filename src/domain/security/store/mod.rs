@@ -10,7 +10,9 @@ mod quotas;
 mod role_names;
 mod safeguards;
 mod standing;
+mod subjects;
 mod to_script;
+mod trust;
 mod warnings;
 mod withdrawals;
 
@@ -21,10 +23,13 @@ pub use self::issuer::{Issuer, IssuerOptions, TENANT_PLACEHOLDER};
 use self::providers::MappedIssuer;
 pub use self::providers::{Authority, ClaimSource};
 pub use self::quotas::Quota;
+pub(crate) use self::standing::{RoleChange, RoleChanges};
+use self::subjects::SharedSubjects;
+use self::trust::TrustedValues;
 use super::entitlement::RoleLimits;
 use super::permission::Safeguards;
 use super::permission::{GlobalPermissions, PathPermissions};
-use super::script::{AnonymousPolicy, Script, Trust};
+use super::script::{AnonymousPolicy, Script};
 use super::template::PathTemplate;
 use crate::limits;
 
@@ -34,7 +39,7 @@ pub const ADMINISTRATOR: &str = "admin";
 pub const ROLE_ADMINISTRATOR: &str = "ADMINISTRATOR";
 /// The role of sessions without credentials.
 pub const ROLE_ANONYMOUS: &str = "ANONYMOUS";
-/// The role of every session with a principal.
+/// The role that reads topics and sends requests.
 pub const ROLE_CLIENT: &str = "CLIENT";
 /// The role of those that write topics.
 pub const ROLE_TOPIC_CONTROL: &str = "TOPIC_CONTROL";
@@ -47,7 +52,6 @@ pub const PRINCIPAL_REMOVED: &str = "$PrincipalRemoved";
 /// The rules of a new cluster, without principals.
 const DEFAULTS: &str = r#"
 set roles for anonymous sessions ["ANONYMOUS"]
-set roles for named sessions ["CLIENT"]
 set "ANONYMOUS" default path permissions [SELECT_TOPIC READ_TOPIC]
 set "CLIENT" default path permissions [SELECT_TOPIC READ_TOPIC SEND_TO_MESSAGE_HANDLER]
 set "TOPIC_CONTROL" includes ["CLIENT"]
@@ -86,13 +90,15 @@ pub struct SecurityStore {
     anonymous: AnonymousPolicy,
     /// Beside the roles of every anonymous session.
     allowed_roles: Vec<String>,
-    trusted: OrdMap<String, Trust>,
+    trusted: OrdMap<String, TrustedValues>,
     handlers: Vec<String>,
     tokens: OrdMap<String, Token>,
     authorities: OrdMap<String, Authority>,
     issuers: OrdMap<String, MappedIssuer>,
     /// Those that scripts have enabled.
     safeguards: Safeguards,
+    /// Follows from the other fields.
+    shared_subjects: SharedSubjects,
     /// Follows from the feature level, so it is not part of the script that makes the store.
     pub(super) leniency: Leniency,
     /// Not part of the script that makes the store.
@@ -101,9 +107,14 @@ pub struct SecurityStore {
 
 /// What an earlier feature level allows. A store outside a cluster allows none of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each one follows a rule of the feature level")]
 pub(crate) struct Leniency {
     pub(crate) has_optional_safeguards: bool,
     pub(crate) has_open_templates: bool,
+    pub(crate) gives_client_role: bool,
+    pub(crate) shares_subjects: bool,
+    pub(crate) ignores_wildcards: bool,
+    pub(crate) maps_chosen_properties: bool,
 }
 
 /// What a role may do where no path decides.
@@ -257,23 +268,15 @@ impl SecurityStore {
     #[must_use]
     pub fn roles_with(&self, principal: &str, given: &[String]) -> Vec<String> {
         let of_all = if principal.is_empty() { &self.anonymous_roles } else { &self.named_roles };
-        let mut roles: Vec<String> = of_all.iter().chain(given).cloned().collect();
+        // `ANONYMOUS` reads every topic, so it is only for those who were given no role.
+        let is_replaced =
+            principal.is_empty() && !given.is_empty() && !self.leniency.gives_client_role;
+        let of_all = of_all.iter().filter(|role| !is_replaced || *role != ROLE_ANONYMOUS);
+        let mut roles: Vec<String> = of_all.chain(given).cloned().collect();
         roles.sort_unstable();
         roles.dedup();
         roles.truncate(limits::ROLES_MAX);
         roles
-    }
-
-    /// Whether a client may choose this value of a session property; none: there is no rule about it.
-    #[must_use]
-    pub fn trusts(&self, key: &str, value: &str) -> Option<bool> {
-        self.trusted.get(key).map(|trust| match trust {
-            Trust::In(values) => values.iter().any(|one| one == value),
-            Trust::Matches(expression) => {
-                let compiled = crate::selector::whole_value(expression);
-                compiled.is_ok_and(|(expression, _)| expression.is_match(value))
-            }
-        })
     }
 
     pub(super) fn role(&self, name: &str) -> Option<&Role> {
@@ -292,10 +295,54 @@ impl SecurityStore {
         &self.reserved
     }
 
-    /// Whether both stores belong to feature levels that read rules in the same way.
-    #[must_use]
-    pub fn is_read_like(&self, other: &Self) -> bool {
-        self.leniency == other.leniency
+    /// Whether the rules are read as the feature levels before the safe defaults read them.
+    pub(crate) fn is_lenient(&self) -> bool {
+        self.leniency != Leniency::default()
+    }
+
+    /// Makes these the default rules of a feature level. Until the first revision, snapshots hold only the passwords.
+    pub(super) fn follow_defaults(&mut self, leniency: Leniency) {
+        self.named_roles =
+            Vec::from_iter(leniency.gives_client_role.then(|| ROLE_CLIENT.to_owned()));
+    }
+
+    /// Gives `CLIENT` to each stored principal instead of to all named sessions, if those have it.
+    fn give_client_role_explicitly(&mut self) {
+        if !self.gives_client_role_to_all() {
+            return;
+        }
+        self.named_roles.retain(|role| role != ROLE_CLIENT);
+        let principals = std::mem::take(&mut self.principals).into_iter();
+        let with_client = principals.map(|(name, mut principal)| {
+            if principal.roles.len() < limits::ROLES_MAX
+                && !principal.roles.iter().any(|role| role == ROLE_CLIENT)
+            {
+                principal.roles.push(ROLE_CLIENT.to_owned());
+            }
+            (name, principal)
+        });
+        self.principals = with_client.collect();
+    }
+
+    /// Lists `ANONYMOUS` among the roles of allowed anonymous connections, if they have it beside others.
+    fn give_anonymous_role_explicitly(&mut self) {
+        let role = ROLE_ANONYMOUS.to_owned();
+        if self.anonymous_roles.contains(&role)
+            && (1..limits::ROLES_MAX).contains(&self.allowed_roles.len())
+            && !self.allowed_roles.contains(&role)
+        {
+            self.allowed_roles.push(role);
+        }
+    }
+
+    /// Whether sessions of any principal get `CLIENT`, including the users of authentication handlers.
+    pub(crate) fn gives_client_role_to_all(&self) -> bool {
+        self.named_roles.iter().any(|role| role == ROLE_CLIENT)
+    }
+
+    /// Whether a client other than the cluster decides on logins.
+    pub(crate) fn has_control_handlers(&self) -> bool {
+        self.handlers.iter().any(|handler| handler != SYSTEM_HANDLER)
     }
 
     /// Both let every role do the same.
@@ -310,6 +357,9 @@ impl SecurityStore {
             && self.isolated == other.isolated
             && self.reserved == other.reserved
             && self.safeguards == other.safeguards
+            && self.leniency == other.leniency
+            && (self.leniency.shares_subjects || self.shared_subjects == other.shared_subjects)
+            && (self.leniency.maps_chosen_properties || self.trusted == other.trusted)
     }
 
     /// Sets a password as versions without scripts did, or removes the principal.

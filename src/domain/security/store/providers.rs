@@ -101,7 +101,7 @@ impl SecurityStore {
         self.roles_of_provider(principal.split_once(':')?.0)
     }
 
-    fn roles_of_provider(&self, name: &str) -> Option<&[String]> {
+    pub(super) fn roles_of_provider(&self, name: &str) -> Option<&[String]> {
         let of_issuer = self.issuer(name).map(|issuer| issuer.roles.as_slice());
         of_issuer.or_else(|| self.authority(name).map(|authority| authority.roles.as_slice()))
     }

@@ -73,7 +73,7 @@ impl SecurityStore {
         all.push(Statement::Anonymous { policy, roles });
         all.extend(self.trusted.iter().map(|(key, trust)| Statement::TrustProperty {
             key: key.clone(),
-            trust: trust.clone(),
+            trust: trust.rule.clone(),
         }));
         self.push_providers(&mut all);
         all.extend(self.principals.iter().map(|(name, principal)| Statement::AddPrincipal {

@@ -31,6 +31,7 @@ impl SecurityStore {
             }
         }
         store.follow_providers(before, after, &mut kept);
+        store.find_shared_subjects();
         if [self, before, after].map(|it| it.anonymous == AnonymousPolicy::Allow)
             == [true, true, false]
         {

@@ -99,6 +99,11 @@ impl TemplateSegment {
         }
     }
 
+    /// The placeholder without its `$Escaped`.
+    pub(crate) fn unescaped(&self) -> &Self {
+        if let Self::Escaped(inner) = self { inner } else { self }
+    }
+
     fn parse(segment: &str) -> Result<Self, &'static str> {
         let name = segment.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
         if name.unwrap_or(segment).contains(['{', '}']) {

@@ -75,10 +75,10 @@ struct Entry {
     settle_request: Option<SettleRequest>,
 }
 
-/// Where a session sees topics, by one version of the branch mappings and one state of its properties.
+/// Where a session sees topics, by one version of the branch mappings and of the rules, and one state of its properties.
 #[derive(Debug, Clone)]
 struct KnownTree {
-    version: u32,
+    version: (u32, u64),
     profile: Arc<Profile>,
     tree: Option<Arc<SessionTree>>,
 }
@@ -227,16 +227,17 @@ impl Registry {
         if trees.is_empty() {
             return None;
         }
+        let version = (trees.version(), view.configuration().security().version());
         let known = self.lock().get(&session.id()).and_then(|entry| entry.tree.clone());
         if let Some(known) = known
-            && known.version == trees.version()
+            && known.version == version
             && Arc::ptr_eq(&known.profile, profile)
         {
             return known.tree;
         }
         let tree = view.configuration().tree_of(session);
         if let Some(entry) = self.lock().get_mut(&session.id()) {
-            let (version, profile) = (trees.version(), Arc::clone(profile));
+            let profile = Arc::clone(profile);
             entry.tree = Some(KnownTree { version, profile, tree: tree.clone() });
         }
         tree

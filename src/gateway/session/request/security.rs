@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::certificates::check_authority;
 use crate::context::GatewayContext;
+use crate::session::credentials::closed_rules;
 use crate::session::credentials::external::check_issuer;
 use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
 use crate::session::credentials::secret::{Secret, hexadecimal};
@@ -22,7 +23,7 @@ use quorate_domain::security::revisions::{Revision, VersionedStore};
 use quorate_domain::security::script::{
     AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, with_line_feeds,
 };
-use quorate_domain::security::store::{ROLE_TOPIC_CONTROL, SecurityStore};
+use quorate_domain::security::store::SecurityStore;
 use quorate_domain::topic::path::TopicPath;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
@@ -64,6 +65,9 @@ pub(super) async fn change(
     let unescaped: Vec<String> = script.unescaped_claims().collect();
     let answer = change_by(context, reader, change, script, patience).await?;
     let mut warnings = mismatched;
+    if change.warns == Some(true) {
+        warnings.extend(closed_rules::texts(context).await);
+    }
     warnings.extend(unescaped);
     warnings.extend(doubtful.into_iter().flatten());
     warnings.truncate(WARNINGS_LISTED_MAX);
@@ -168,6 +172,7 @@ fn check_result(
         .check_holders(script, store)
         .and_then(|()| changed.check_locks(script, store, by))
         .and_then(|()| changed.check_role_names(script, store))
+        .and_then(|()| changed.check_subjects(script, store))
         .map_err(|error| invalid(&error))?;
     // Otherwise no node could start from a snapshot of it.
     if !changed.is_restorable() {
@@ -353,7 +358,7 @@ fn no_such_principal(principal: &str) -> Answer {
     refused(ErrorCode::NoSuchPrincipal, &format!("there is no principal {principal:?}"), None)
 }
 
-/// Changes a password, or makes a principal that has one and may write topics.
+/// Changes the password of a principal that exists. A misspelt name must not create one.
 pub(super) async fn set_password(
     context: &Arc<GatewayContext>,
     reader: &Reader,
@@ -362,15 +367,15 @@ pub(super) async fn set_password(
     patience: Duration,
 ) -> Result<Answer, Answer> {
     let view = context.replication.view();
-    let (name, password) = (name.to_owned(), Password::Hash(hash));
-    let statement = match view.configuration().security().store().principal(&name) {
-        Some(_) => Statement::SetPassword { name, password },
-        None => {
-            let roles = vec![ROLE_TOPIC_CONTROL.to_owned()];
-            Statement::AddPrincipal { name, password, roles, locked_by: None }
-        }
-    };
+    if view.configuration().security().store().principal(name).is_none() {
+        let text = format!(
+            "there is no principal {name:?}; create it with its roles, by the statement `add principal` of a security script"
+        );
+        return Err(refused(ErrorCode::NoSuchPrincipal, &text, None));
+    }
     drop(view);
+    let statement =
+        Statement::SetPassword { name: name.to_owned(), password: Password::Hash(hash) };
     apply(context, reader, statement.to_string(), patience).await
 }
 

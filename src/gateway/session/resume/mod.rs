@@ -385,9 +385,14 @@ async fn selections_changed(
     }
     let store = rules.store().clone();
     if let events @ 1.. = missed.configuration_events {
-        let shared = Arc::clone(context);
+        let (shared, trees, profile) = (Arc::clone(context), trees.clone(), profile.clone());
+        let changes_tree = move |before: &SecurityStore, after: &SecurityStore| {
+            let tree_by = |store| profile.as_ref().map(|it| trees.of_profile(session, it, store));
+            tree_by(before) != tree_by(after)
+        };
         let count = move || {
-            shared.credentials.past_rules.unrelated_changes(&rules, position.index, events, &roles)
+            let past_rules = &shared.credentials.past_rules;
+            past_rules.unrelated_changes(&rules, position.index, events, &roles, changes_tree)
         };
         match context.supervisor.blocking("past rules", count).await.ok().flatten() {
             Some(count) => missed.unrelated_rules = count,

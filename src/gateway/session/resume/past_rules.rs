@@ -37,7 +37,6 @@ impl Change {
         previous: Option<SecurityStore>,
         revision: &Revision,
     ) -> Option<Self> {
-        let previous = previous.filter(|store| store.is_read_like(rules.store()));
         let before = previous.or_else(|| rules.at(revision.version.checked_sub(1)?))?;
         let after = VersionedStore::after(&before, revision)?;
         let changes_permissions = !after.permits_as(&before);
@@ -95,14 +94,15 @@ impl PastRules {
         Some(rights.clone().bound_to(before, identity))
     }
 
-    /// Counts the changes of permissions after a command. It returns `None` if one of them concerns the roles, or if they do not
-    /// explain all `configuration_events` since then. It parses scripts, so it must not run on a worker.
+    /// Counts the changes of permissions after a command. It returns `None` if one of them concerns the roles or `changes_tree`,
+    /// or if they do not explain all `configuration_events` since then. It parses scripts, so it must not run on a worker.
     pub(super) fn unrelated_changes(
         &self,
         rules: &VersionedStore,
         after: Index,
         configuration_events: usize,
         roles: &[String],
+        changes_tree: impl Fn(&SecurityStore, &SecurityStore) -> bool,
     ) -> Option<u32> {
         let missed: Vec<_> = rules.revisions().rev().take_while(|it| it.at > after).collect();
         if missed.len() != configuration_events || missed.len() > CHANGES_MAX {
@@ -128,7 +128,8 @@ impl PastRules {
                 concerns.clear();
             }
             let differ = || before.rights(roles) != after.rights(roles);
-            if *concerns.entry(roles.to_vec()).or_insert_with(differ) {
+            if *concerns.entry(roles.to_vec()).or_insert_with(differ) || changes_tree(before, after)
+            {
                 return None;
             }
             count += 1;

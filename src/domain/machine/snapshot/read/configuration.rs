@@ -11,7 +11,7 @@ use crate::machine::snapshot::kind;
 use crate::node::backup::BackupRecord;
 use crate::node::feature_level::FeatureLevel;
 use crate::node::members::{Member, MemberRole};
-use crate::trees::BranchMapping;
+use crate::trees::{BranchMapping, MappingAuthor};
 
 impl Reader {
     pub(super) fn configuration(&mut self, body: &mut Body) -> Result<(), RestoreError> {
@@ -94,7 +94,13 @@ impl Reader {
         let rows = (0..body.u32()?).map(|_| Ok((body.text()?, body.path()?)));
         let rows = rows.collect::<Result<Vec<_>, RestoreError>>()?;
         let mapping = BranchMapping::new(branch, &rows).map_err(|_| body.illegal("mapping"))?;
-        match trees.restore(mapping) {
+        let mut author = None;
+        if !body.bytes.is_empty() {
+            let is_suspended = body.flags(1, "suspended")? == 1;
+            author =
+                Some(MappingAuthor { principal: body.text()?, roles: body.texts()?, is_suspended });
+        }
+        match trees.restore(mapping.by(author)) {
             true => Ok(()),
             false => Err(RestoreError::Double { kind: body.kind }),
         }

@@ -381,6 +381,11 @@ pub(super) fn put_mapping(record: &mut BytesMut, mapping: &BranchMapping) {
         put_text(record, row.filter());
         put_text(record, row.target().as_str());
     }
+    if let Some(author) = mapping.author() {
+        record.put_u8(u8::from(author.is_suspended));
+        put_text(record, &author.principal);
+        put_texts(record, &author.roles);
+    }
 }
 
 pub(super) fn put_remote(record: &mut BytesMut, remote: &Remote) {

@@ -74,6 +74,10 @@ impl<'a> Reader<'a> {
             "enable",
             "disable",
         ];
+        // Only the cluster needs this statement, so errors do not offer it.
+        if self.skip("adopt") {
+            return self.words(&["safe", "defaults"]).map(|()| Statement::AdoptSafeDefaults);
+        }
         match self.one_of(&verbs)? {
             "set" => self.set(),
             "remove" => self.remove(),

@@ -49,7 +49,12 @@ pub(in crate::session::request) async fn check(
     }
     let is_safe = findings.is_empty();
     if level > now {
-        findings.extend(context.replication.view().coming_changes().into_iter().map(|it| {
+        let view = context.replication.view();
+        let changes =
+            context.supervisor.blocking("upgrade check", move || view.coming_changes()).await;
+        let changes =
+            changes.map_err(|_| refused(ErrorCode::NotReady, "the node is stopping", None))?;
+        findings.extend(changes.into_iter().map(|it| {
             json!({ "severity": "warning", "kind": it.kind, "text": it.text, "count": 1, "examples": [it.subject] })
         }));
     }

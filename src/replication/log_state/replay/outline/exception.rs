@@ -165,7 +165,8 @@ pub(super) fn put_losses(
                 record.put_u8(MAPPING);
                 put_with_length(record, |record| {
                     record.put_u32_le(former.version());
-                    put_mapping(record, &put.branch, former.get(&put.branch));
+                    let applied = former.get(&put.branch).filter(|it| !it.is_suspended());
+                    put_mapping(record, &put.branch, applied);
                 });
                 oldest = 0;
             }
