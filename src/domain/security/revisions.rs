@@ -333,7 +333,11 @@ impl VersionedStore {
         for (principal, record) in after.logins.revocations() {
             if ![before, self].iter().any(|it| it.logins.revocation(principal) == Some(record)) {
                 next.logins.set_revocation(principal, Some(record));
-                kept.push(format!("the credentials of {} stay revoked", quoted(principal)));
+                // A principal that stays removed has its line already.
+                if self.store.principal(principal).is_none() || store.principal(principal).is_some()
+                {
+                    kept.push(format!("the credentials of {} stay revoked", quoted(principal)));
+                }
             }
         }
         for (issuer, keys) in

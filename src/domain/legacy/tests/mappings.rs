@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::rights::rise;
 use super::{ANN, BOB};
-use crate::apply::fixture::{Fixture, ONE, path};
+use crate::apply::fixture::{Fixture, path};
 use crate::command::{Command, ControlSessions, OpenSession, PutBranchMapping, SessionControl};
 use crate::id::SessionId;
 use crate::machine::Machine;
@@ -30,7 +30,8 @@ pub(super) fn mappings_ignore_chosen_properties(fixture: &mut Fixture) -> [bool;
     older.run_script("trust client proposed property \"Floor\" if value matches \"1\"");
     let control = SessionControl::Change(ProfileChange { set: blue(), ..ProfileChange::default() });
     let sessions = [SessionId(13)].into();
-    older.must(ONE, Command::ControlSessions(ControlSessions { sessions, control }));
+    older.log_in(BOB, "bob", &["CLIENT_CONTROL"]);
+    older.must(BOB, Command::ControlSessions(ControlSessions { sessions, control }));
     [11, 12, 13, 14, 15, 16].map(|id| is_mapped(&older, SessionId(id)))
 }
 
@@ -67,15 +68,20 @@ fn a_mapping_fills_a_subject_only_where_it_names_one_user() {
     fixture.log_in(ANN, "ann", &["TOPIC_CONTROL"]);
     let rows = vec![("template(all)".to_owned(), path("users/{$Subject}"))];
     fixture.must(ANN, Command::PutBranchMapping(PutBranchMapping { branch: path("me"), rows }));
-    fixture.log_in(SessionId(11), "corp:bob", &["STAFF"]);
-    fixture.log_in(SessionId(12), "corp:ann", &["STAFF"]);
+    let log_in = |fixture: &mut Fixture, id, principal: &str, role| {
+        let properties = [("$Principal".to_owned(), principal.to_owned())].into();
+        let open = OpenSession { properties, ..fixture.login(SessionId(id), principal, &[role]) };
+        fixture.must(SessionId::CLUSTER, Command::OpenSession(open));
+    };
+    log_in(&mut fixture, 11, "corp:bob", "STAFF");
+    log_in(&mut fixture, 12, "corp:ann", "STAFF");
     assert_eq!([11, 12].map(|id| is_mapped(&fixture, SessionId(id))), [true, false]);
     fixture.run_script(&format!(
         "{}\nset \"STAFF\" template \"users/{{$Subject}}\" permissions [READ_TOPIC]\n\
          set \"TOPIC_CONTROL\" path \"users\" permissions [EXPOSE_BRANCH]",
         issuer("shop", "CUSTOMER")
     ));
-    fixture.log_in(SessionId(13), "shop:bob", &["CUSTOMER"]);
+    log_in(&mut fixture, 13, "shop:bob", "CUSTOMER");
     assert_eq!([11, 12, 13].map(|id| is_mapped(&fixture, SessionId(id))), [true, true, false]);
 }
 

@@ -314,11 +314,7 @@ impl SecurityStore {
         self.named_roles.retain(|role| role != ROLE_CLIENT);
         let principals = std::mem::take(&mut self.principals).into_iter();
         let with_client = principals.map(|(name, mut principal)| {
-            if principal.roles.len() < limits::ROLES_MAX
-                && !principal.roles.iter().any(|role| role == ROLE_CLIENT)
-            {
-                principal.roles.push(ROLE_CLIENT.to_owned());
-            }
+            add_role(&mut principal.roles, ROLE_CLIENT);
             (name, principal)
         });
         self.principals = with_client.collect();
@@ -326,12 +322,10 @@ impl SecurityStore {
 
     /// Lists `ANONYMOUS` among the roles of allowed anonymous connections, if they have it beside others.
     fn give_anonymous_role_explicitly(&mut self) {
-        let role = ROLE_ANONYMOUS.to_owned();
-        if self.anonymous_roles.contains(&role)
-            && (1..limits::ROLES_MAX).contains(&self.allowed_roles.len())
-            && !self.allowed_roles.contains(&role)
+        if !self.allowed_roles.is_empty()
+            && self.anonymous_roles.iter().any(|it| it == ROLE_ANONYMOUS)
         {
-            self.allowed_roles.push(role);
+            add_role(&mut self.allowed_roles, ROLE_ANONYMOUS);
         }
     }
 
@@ -380,6 +374,15 @@ impl SecurityStore {
     /// Allows or forbids clients without credentials.
     pub(crate) fn set_anonymous(&mut self, policy: AnonymousPolicy) {
         self.anonymous = policy;
+    }
+}
+
+/// Adds a role if there is room for it. The list stays sorted, as the parser of its script would make it.
+fn add_role(roles: &mut Vec<String>, role: &str) {
+    if let Err(place) = roles.binary_search_by(|it| it.as_str().cmp(role))
+        && roles.len() < limits::ROLES_MAX
+    {
+        roles.insert(place, role.to_owned());
     }
 }
 
