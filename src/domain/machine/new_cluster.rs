@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Machine;
-use crate::apply::authors::follow_authors;
+use crate::apply::authors::Authors;
 use crate::command::entry::{Payload, Proposal};
 use crate::command::{BeginLineage, CloseSession, Command, NodeLost};
 use crate::configuration::{ClusterIdentity, Configuration};
@@ -128,8 +128,8 @@ impl Machine {
             self.end_sessions(|session| security.has_dismissed(&former, session.principal()));
             self.configuration.restore_security(security);
             if self.configuration.rules().authors_have_present_roles {
-                let security = self.configuration.security();
-                follow_authors(former.store(), security, &mut self.topics, &mut self.views);
+                let Self { topics, views, configuration, .. } = self;
+                Authors { topics, views, configuration }.follow(former.store());
             }
         }
         kept
