@@ -14,6 +14,7 @@ import collect
 import store
 import wire
 from recorded import RecordedCluster, await_newest_level, dev
+from safe_defaults import risen_record
 
 from testkit.cluster import Cluster
 from testkit.exact_json import Json
@@ -379,6 +380,7 @@ def check(program: str, scratch: str, port: int, version: str) -> Comparison:
     compare = Comparison()
     with open(os.path.join(HERE, "expected", f"{version}.json")) as file:
         expected = json.load(file)
+    expected |= {name: risen_record(expected[name]) for name in ("single", "three")}
     with tarfile.open(os.path.join(HERE, f"{version}.tar.gz")) as archive:
         archive.extractall(scratch)
     say(f"unpacked {version}")
