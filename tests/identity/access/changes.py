@@ -81,6 +81,7 @@ class Changes:
             self.revoke: 3,
             self.unblock: 1,
             self.trust_issuer: 2,
+            self.replace_key: 1,
             self.remove_issuer: 1,
             self.add_or_remove_backend: 1,
             self.set_ticket_roles: 1,
@@ -285,25 +286,33 @@ class Changes:
         return [f"{source}:{subject}" for source in present for subject in STORED]
 
     def trust_issuer(self, name: str = "") -> None:
-        """Adds an issuer, or changes its roles and its mapping of groups, and sometimes its key."""
+        """Adds an issuer, or changes its roles and its mapping of groups."""
         name = name or self.dice.choice([name for name in ISSUERS if name not in self.model.issuers] or ISSUERS)
         roles = self.roles() | ({OWNER} if name == ISSUERS[0] else NONE)
-        has_new_key = name not in self.model.issuers or self.dice.random() < 0.3
-        key = self.scene.cluster.directory / f"{name}-{self.scene.round}.key"
-        issuer = Issuer(f"https://{name}.example", key, kid=key.stem) if has_new_key else self.scene.issuers[name]
-
-        def effect(model: Model) -> None:
-            model.issuers.setdefault(name, Trust(roles)).roles = roles
-            model.withdraw(lambda old: has_new_key and old.source == name)
-
-        if self.scene.apply(
-            Statement(issuer.rule(name, *sorted(roles)), effect),
+        if name not in self.model.issuers:
+            self.create_key(name)
+        self.scene.apply(
+            Statement(
+                self.scene.issuers[name].rule(name, *sorted(roles)),
+                lambda model: setattr(model.issuers.setdefault(name, Trust(roles)), "roles", roles),
+            ),
             self.group_roles(name, self.dice.choice(GROUPS), frozenset({self.dice.choice(ROLES)})),
             Statement(f'map issuer "{name}" claim "/tenant" to property "Tenant"'),
             Statement(f'map issuer "{name}" claim "/rooms" to list "Rooms"'),
-        ):
-            self.scene.issuers[name] = issuer
-            self.scene.ends_sessions_late = has_new_key
+        )
+
+    def create_key(self, name: str) -> None:
+        key = self.scene.cluster.directory / f"{name}-{self.scene.round}.key"
+        self.scene.issuers[name] = Issuer(f"https://{name}.example", key, kid=key.stem)
+
+    def replace_key(self) -> bool:
+        if (name := self.dice.choice(ISSUERS)) not in self.model.issuers:
+            return False
+        self.create_key(name)
+        rule = self.scene.issuers[name].rule(name, *sorted(self.model.issuers[name].roles))
+        self.scene.apply(Statement(rule, lambda model: model.withdraw(lambda old: old.source == name)))
+        self.scene.ends_sessions_late = True
+        return True
 
     def group_roles(self, issuer: str, group: str, roles: Names) -> Statement:
         return Statement(

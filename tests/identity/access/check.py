@@ -26,7 +26,7 @@ from testkit.cluster import Cluster
 from testkit.ports import free_ports
 from testkit.reporting import START, say
 
-SEEDS, ROUNDS = [2], 48
+SEEDS, ROUNDS = [4], 48
 FRONTS: list[type[Front]] = [Http, Http, EventStream, WebSocket, WebSocket, Mqtt, Command, Watch]
 LOGINS_PER_ROUND = 3
 ROUNDS_PER_FAILOVER, ROUNDS_WITHOUT_NODE = 16, 4
