@@ -127,7 +127,10 @@ async fn committed_entries_that_the_others_have_lost_are_quarantined() {
     assert!(token > lost_token, "{token} follows {lost_token}");
     let copies = quarantined(&cluster.dir_of("n1"));
     assert_eq!(copies.len(), 1, "{copies:?}");
-    assert!(copies[0].to_string_lossy().contains(&format!("-{last}.")), "{copies:?}");
+    // The end of a session or a change of the leader may have added entries before the stop.
+    let name = copies[0].file_name().unwrap().to_string_lossy();
+    let until_entry: u64 = name.split(['-', '.']).nth(2).unwrap().parse().unwrap();
+    assert!(until_entry >= last, "{name} ends before {last}");
     assert!(!segments_in(&copies[0]).is_empty(), "the lost entries are kept");
     // It counts for a quorum again, and its next start finds no error.
     cluster.stop("n3").await;
