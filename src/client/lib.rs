@@ -125,7 +125,7 @@ pub use quorate_protocol::delivery::UnsubscribeReason;
 pub use quorate_protocol::handshake::{Credentials, NodeAddress, ResetReason, StartFrom};
 #[cfg(feature = "server")]
 #[doc(hidden)]
-pub use quorate_protocol::json::TransactionDocument;
+pub use quorate_protocol::json::{SeriesExport, TransactionDocument};
 pub use quorate_protocol::queues::{ListedQueue, WireJob as JobFields};
 pub use quorate_protocol::read::authentication::Allowance;
 pub use quorate_protocol::read::metrics::{
@@ -143,9 +143,6 @@ pub use quorate_protocol::read::security::{
     SecurityRevision, SecurityRules,
 };
 pub use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use quorate_protocol::read::series_export::SeriesExport;
 pub use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
 pub use quorate_protocol::read::snapshots::{
     BackupSummary, MemberSnapshot, SnapshotFailure, SnapshotSummary,

@@ -23,6 +23,7 @@ mod rows;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod samples;
+mod series_export;
 mod server_line;
 mod text_delta;
 mod transaction;
@@ -32,6 +33,7 @@ use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 
 pub use client_line::{ClientLine, HelloLine, JsonError, decode};
+pub use series_export::SeriesExport;
 pub use server_line::put_message;
 pub use text_delta::text_delta;
 pub use transaction::{DocumentError, TransactionDocument};

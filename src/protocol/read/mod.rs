@@ -15,8 +15,6 @@ pub mod remotes;
 pub mod requests;
 pub mod security;
 pub mod series;
-#[cfg(feature = "server")]
-pub mod series_export;
 pub mod session_trees;
 mod sessions;
 pub mod snapshots;

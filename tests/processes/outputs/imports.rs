@@ -415,6 +415,12 @@ fn the_events_of_a_time_series_are_loaded_once() {
         loaded.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(loaded, events);
     assert!(topics(&cluster, "d").is_empty());
+    // The publisher has continued after a removal.
+    let script = "quorate topics remove s
+        quorate topics set s 900 --add int64 --property TIME_SERIES=true --property 'TIME_SERIES_RETAINED_RANGE=limit 1000'
+        ! quorate topics load $DIR/saved 2>&1";
+    let refused = run(&cluster, script);
+    assert!(refused.contains("line 3") && refused.contains("--keep-existing"), "{refused}");
 }
 
 #[test]

@@ -15,7 +15,8 @@ use quorate_client::{
     SeriesQuery, SeriesRange, SeriesSpan, SetTopic, Target, TimeSeriesRead, Value,
 };
 use quorate_domain::removal::RemovalPolicy;
-use quorate_domain::topic::json::export::{SeriesEnd, borrowed_rights};
+use quorate_domain::removal::imported::borrowed_rights;
+use quorate_domain::topic::json::export::SeriesEnd;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::Specification;
 
@@ -41,6 +42,14 @@ pub(super) enum Command {
     /// Adds the topic with its value, unless it exists.
     Create,
     Append,
+}
+
+/// The events that a time series had before the load.
+#[derive(Default)]
+pub(super) struct Extent {
+    /// The series never had an event before this time.
+    start_ms: u64,
+    end: SeriesEnd,
 }
 
 /// Refused topics that an error lists.
@@ -174,12 +183,18 @@ impl Feeder {
         let Update { topic, line, .. } = update;
         if !self.series.contains_key(topic) {
             self.settle().await?;
-            let end = self.series_end(topic).await.with_context(|| {
+            let extent = self.extent(topic).await.with_context(|| {
                 format!("line {line}: {topic} must be an existing time series that you may read")
             })?;
-            self.series.insert(topic.clone(), end);
+            self.series.insert(topic.clone(), extent);
         }
-        if self.series.get_mut(topic).is_some_and(|end| end.covers(time_ms)) {
+        if self.series.get(topic).is_some_and(|extent| time_ms < extent.start_ms) {
+            anyhow::bail!(
+                "line {line}: this event is older than all events of {topic}; to put it before them, pass \
+                 --keep-existing, or remove the topic first"
+            );
+        }
+        if self.series.get_mut(topic).is_some_and(|extent| extent.end.covers(time_ms)) {
             self.options.findings.add(Subject::EarlierEvent, *line, topic.as_str());
             self.backlog.acknowledge(ordinal);
             return Ok(());
@@ -192,20 +207,24 @@ impl Feeder {
         Ok(())
     }
 
-    async fn series_end(&self, topic: &TopicPath) -> anyhow::Result<SeriesEnd> {
+    async fn extent(&self, topic: &TopicPath) -> anyhow::Result<Extent> {
         if self.known.get(topic).is_some_and(|known| known.is_new == Some(true)) {
-            return Ok(SeriesEnd::default());
+            return Ok(Extent::default());
         }
-        let latest = |from| {
-            let query = SeriesQuery::Values(SeriesRange { from, to: SeriesSpan::End });
+        let latest = |from, to| {
+            let query = SeriesQuery::Values(SeriesRange { from, to });
             let read = TimeSeriesRead { path: topic.to_string(), query, limit: Some(1) };
             let reading = self.client.read_time_series(read, ReadLevel::Linearizable);
             attended(&self.client, self.options.patience, reading)
         };
-        let page = latest(SeriesAnchor::default()).await??;
-        let Some(event) = page.events.last() else { return Ok(SeriesEnd::default()) };
-        let events = latest(SeriesAnchor::Time(event.timestamp_ms)).await??.selected;
-        Ok(SeriesEnd { time_ms: event.timestamp_ms, events })
+        let page = latest(SeriesAnchor::Start, SeriesSpan::End).await??;
+        let Some(event) = page.events.last() else { return Ok(Extent::default()) };
+        let time_ms = event.timestamp_ms;
+        let events = latest(SeriesAnchor::Time(time_ms), SeriesSpan::End).await??.selected;
+        let first = latest(SeriesAnchor::Start, SeriesSpan::Next(1)).await??.events.pop();
+        let start_ms =
+            first.filter(|first| first.sequence == 0).map_or(0, |first| first.timestamp_ms);
+        Ok(Extent { start_ms, end: SeriesEnd { time_ms, events } })
     }
 
     /// Handles the answer to a command. A topic that exists with another specification is an error only if its line

@@ -17,14 +17,13 @@ use crate::profile::attended;
 use quorate_client::{
     Acknowledgement, Acknowledgements, Client, ErrorCode, Pending, Publisher, Value,
 };
-use quorate_domain::topic::json::export::SeriesEnd;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::Specification;
 use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
-use self::commands::{Command, Known, Untrusted};
+use self::commands::{Command, Extent, Known, Untrusted};
 use super::backlog::{Backlog, Gap, Ordinal};
 use super::pace::Pace;
 use super::tally::Tally;
@@ -62,7 +61,7 @@ pub(crate) struct Feeder {
     clock: Clock,
     progress: ProgressBar,
     known: BTreeMap<TopicPath, Known>,
-    series: BTreeMap<TopicPath, SeriesEnd>,
+    series: BTreeMap<TopicPath, Extent>,
     older: older_events::Collected,
     untrusted: Untrusted,
     /// Commands that have not been answered.

@@ -228,7 +228,7 @@ fn lines_may_end_with_a_carriage_return() {
         }
     }
     for (end, escaped) in [("\r", r"\r"), ("\n", r"\n"), ("\r\n", r"\r\n")] {
-        let rows = read(&format!("id,a{end}x,\"1{end}{end}2\"{end}y,3"), "{id}").unwrap();
+        let rows = read(&format!("id,a{end}x,\"1{end}{end}2\"{end}y,z"), "{id}").unwrap();
         assert!(rows.contains(&format!("\"1{escaped}{escaped}2\"}}\n5 y ")), "{rows}");
     }
 }

@@ -2,11 +2,8 @@
 //!
 //! An export has a [line](super::topic_line) for each topic. The line of a time series is followed by one for each event.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
-use crate::removal::RemovalPolicy;
 use crate::topic::specification::TopicType;
 
 /// What the line of a topic says beside the topic's value.
@@ -70,21 +67,6 @@ pub fn exact_text(topic_type: TopicType, value: Option<&[u8]>) -> String {
         Some(text) => format!(",\"text\":{}", Value::from(text)),
         None => String::new(),
     }
-}
-
-/// Describes the property with which a topic would use the rights of whoever imports it, if it has one. The author of the
-/// property may have had fewer rights.
-#[must_use]
-pub fn borrowed_rights(properties: &BTreeMap<String, String>) -> Option<&'static str> {
-    // Parsing a policy compiles its expressions. An invalid policy passes, because the cluster refuses it.
-    let policy =
-        properties.get("REMOVAL").filter(|policy| policy.to_ascii_lowercase().contains("remove"));
-    if policy
-        .is_some_and(|policy| RemovalPolicy::parse(policy).is_ok_and(|it| it.target().is_some()))
-    {
-        return Some("its REMOVAL policy would remove other topics with your rights");
-    }
-    properties.contains_key("OWNER").then_some("its OWNER would get access on your authority")
 }
 
 /// The end that a time series had before an import. Events up to there are not appended, so an import can be repeated.

@@ -1,6 +1,6 @@
 //! The reads with which an export gets all events of a time series, oldest first and one page at a time.
 
-use super::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
+use crate::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
 use quorate_model::limits::SERIES_PAGE_EVENTS_MAX;
 use quorate_model::topic::series::range::{SeriesAnchor, SeriesQuery, SeriesRange, SeriesSpan};
 
