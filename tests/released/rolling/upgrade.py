@@ -4,7 +4,9 @@ import json
 import re
 import sys
 import urllib.request
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Protocol
 
 from counter_load import CounterLoad
 from recorded import newest_level
@@ -19,6 +21,10 @@ JOBS = 250
 UNSERVED_LEVEL = 7
 
 
+class Load(Protocol):
+    def await_progress(self) -> None: ...
+
+
 def hold_level(cluster: Cluster, level: int | None) -> None:
     line = f"cluster.feature_level = {level}\n" if level else ""
     for name in cluster.names:
@@ -26,7 +32,7 @@ def hold_level(cluster: Cluster, level: int | None) -> None:
         path.write_text(line + re.sub(r"cluster\.feature_level = .*\n", "", path.read_text()))
 
 
-def restart_in_turn(cluster: Cluster, program: str, loads: list[CounterLoad]) -> None:
+def restart_in_turn(cluster: Cluster, program: str, loads: Sequence[Load]) -> None:
     for name in cluster.names:
         cluster.run("config", "check", f"{name}/node.toml", program=program)
         page = f"http://127.0.0.1:{cluster.port('http', name)}/safe-to-stop"

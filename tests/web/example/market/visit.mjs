@@ -7,41 +7,12 @@ import { createRequire } from 'node:module';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { launch } from '../../browser.mjs';
+import { ORIGIN, enter, until } from './visitor.mjs';
 
-const { EXAMPLE, MARKET_PORT, MARKET_TOKEN_SECONDS, QUORATE_BASE_PORT, QUORATE_SCREENSHOT } = process.env;
-const ORIGIN = `http://127.0.0.1:${MARKET_PORT}`;
-const PATIENCE_MS = 60_000;
+const { EXAMPLE, MARKET_TOKEN_SECONDS, QUORATE_BASE_PORT, QUORATE_SCREENSHOT } = process.env;
 
 // The installed package, in Node.js.
 const { below, connect } = await import(createRequire(`${EXAMPLE}/page/`).resolve('quorate'));
-
-async function until(what, holds) {
-  const end = performance.now() + PATIENCE_MS;
-  while (!(await holds())) {
-    assert.ok(performance.now() < end, `in time: ${what}`);
-    await pause(100);
-  }
-}
-
-async function enter(browser, user, faults) {
-  const page = await browser.newPage();
-  page.setDefaultTimeout(PATIENCE_MS);
-  page.on('pageerror', (error) => faults.push(`${user}: ${error}`));
-  const visitor = { page, tokens: 0, sockets: 0 };
-  page.on('request', (request) => (visitor.tokens += Number(request.url().includes('/token'))));
-  page.on('websocket', () => (visitor.sockets += 1));
-  await page.goto(ORIGIN);
-  await page.getByLabel('Your name').fill(user);
-  await page.getByRole('button', { name: 'Enter' }).click();
-  await page.getByRole('status').filter({ hasText: `Live as ${user}` }).waitFor();
-  const part = (name) => page.getByRole('region', { name });
-  return Object.assign(visitor, {
-    buy: (metal) => page.getByRole('button', { name: `Buy ${metal}` }).click(),
-    orders: async () => (await part('Your orders').getByRole('rowheader').allTextContents()).join(),
-    online: async () => (await part('Online').getByRole('listitem').allTextContents()).join(),
-    prices: () => part('Prices').textContent(),
-  });
-}
 
 const isReady = (node) =>
   fetch(`http://127.0.0.1:${Number(QUORATE_BASE_PORT) + 10 * node + 2}/ready`).then(({ ok }) => ok, () => false);
