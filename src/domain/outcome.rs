@@ -265,6 +265,7 @@ macro_rules! rejections {
                     Self::Exceeds(Exceeded { limit: Limit::QueueJobs | Limit::QueueBytes | Limit::JobBytes, .. }) => {
                         Self::QueueFull.code()
                     }
+                    Self::Exceeds(it) if it.limit == Limit::ViewQueueBytes => Self::Overloaded.code(),
                     Self::Exceeds(_) => Self::TooMany.code(),
                     Self::NewSessionExceeds(_) => Self::TooManySessions.code(),
                 }
@@ -400,6 +401,9 @@ rejections! {
     /// The cluster has been bootstrapped already.
     #[error("the cluster has already been bootstrapped")]
     AlreadyBootstrapped = 501,
+    /// Too many values wait for the topic views. The same write can succeed when they have caught up.
+    #[error("too many values wait for topic views")]
+    Overloaded = 502,
     /// Another member has this name.
     #[error("another member of the cluster has this name")]
     NodeNameTaken = 511,

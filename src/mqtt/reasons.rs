@@ -53,7 +53,9 @@ pub(super) fn of_publish(code: ErrorCode) -> Reason {
         ErrorCode::ValueTooLarge | ErrorCode::TooMany | ErrorCode::StateLimit => {
             Reason::QUOTA_EXCEEDED
         }
-        ErrorCode::QuotaExceeded | ErrorCode::QueueFull => Reason::QUOTA_EXCEEDED,
+        ErrorCode::QuotaExceeded | ErrorCode::QueueFull | ErrorCode::Overloaded => {
+            Reason::QUOTA_EXCEEDED
+        }
         _ => Reason::IMPLEMENTATION_SPECIFIC,
     }
 }

@@ -303,7 +303,7 @@ error_codes! {
     #[remedy = "No action is needed."]
     AlreadyBootstrapped = 501, "the cluster has already been bootstrapped";
     /// The node has no free permit; retry after the hint.
-    #[remedy = "Retry, and reduce the load."]
+    #[remedy = "Retry, and reduce the load. If the message names the limit `view_queue_bytes`, your application must [send the value again](docs/reference/view-syntax.md#values-that-are-not-stored)."]
     Overloaded = 502, "the node is overloaded";
     /// The node does not see a quorum; retry after the hint.
     #[remedy = "Retry. The node cannot reach a majority of the voting nodes, so start any nodes that are down."]

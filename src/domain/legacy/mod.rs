@@ -172,6 +172,10 @@ pub struct Rules {
     pub mappings_ignore_chosen_properties: bool,
     /// A branch mapping applies only while its author may expose its targets. Earlier that is checked once.
     pub mappings_have_authors: bool,
+    /// A write is refused if its value has no room to wait for the views. Earlier the oldest waiting values are dropped.
+    pub full_view_queue_refuses: bool,
+    /// A stored value waits for the views behind the transient values of its topic. Earlier it overtakes and drops them.
+    pub views_keep_order_of_values: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -265,6 +269,8 @@ impl Rules {
             wildcard_rules_restrict: level >= FeatureLevel::SAFE_DEFAULTS.0,
             mappings_ignore_chosen_properties: level >= FeatureLevel::SAFE_DEFAULTS.0,
             mappings_have_authors: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            full_view_queue_refuses: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            views_keep_order_of_values: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

@@ -233,6 +233,8 @@ limits! {
         "topic views", "remove a view";
     ViewBytes = "view_bytes", Cluster, Fixed(super::VIEWS_BYTES_MAX),
         "bytes of view definitions", "remove or simplify a view";
+    ViewQueueBytes = "view_queue_bytes", Cluster, Fixed(super::VIEWS_WAITING_BYTES_MAX),
+        "bytes of values that wait for views (at most half from one topic)", "send the value again later, and publish more slowly";
     BranchMappings = "branch_mappings", Cluster, Fixed(super::BRANCH_MAPPINGS_MAX),
         "branch mappings", "remove a mapping";
     BranchMappingBytes = "branch_mapping_bytes", Cluster, Fixed(super::BRANCH_MAPPINGS_BYTES_MAX),

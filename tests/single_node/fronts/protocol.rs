@@ -98,6 +98,7 @@ fn rejections_are_wire_error_codes() {
         (R::ConfigurationConflict, ErrorCode::ConfigurationConflict),
         (R::InvalidScript, ErrorCode::InvalidScript),
         (R::AlreadyBootstrapped, ErrorCode::AlreadyBootstrapped),
+        (R::Overloaded, ErrorCode::Overloaded),
         (R::NodeNameTaken, ErrorCode::NodeNameTaken),
         (R::NoSuchMember, ErrorCode::NoSuchMember),
         (R::MemberNeeded, ErrorCode::MemberNeeded),

@@ -7,6 +7,7 @@ mod rights;
 mod safe_defaults;
 mod sessions;
 mod topics;
+mod views;
 mod wills;
 
 use super::Rules;
@@ -108,6 +109,8 @@ scenarios! {
     safe_defaults::wildcard_rules_restrict, 9: [true; 7] => [false, false, true, false, true, true, true];
     mappings::mappings_ignore_chosen_properties, 9: [true; 6] => [false, true, true, true, false, true];
     mappings::mappings_have_authors, 9: [true; 5] => [true, false, true, false, false];
+    views::full_view_queue_refuses, 9: (None, false) => (Some(Rejection::Overloaded), true);
+    views::views_keep_order_of_values, 9: ["stored"] => ["message", "stored"];
 }
 
 #[test]

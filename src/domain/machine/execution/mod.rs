@@ -1,6 +1,7 @@
 //! The way of one command through the machine: admission, rights, the command itself, and what follows from its events.
 
 mod jobs;
+mod view_queue;
 
 use super::{LogClock, Machine, cost};
 use crate::apply::abandoned_locks::end_holders;
@@ -164,7 +165,7 @@ impl Machine {
         if !end_holders(&command, topics, sessions, security, rights, context, effects) {
             return None;
         }
-        let decision = trial.apply_with_jobs(command, proposal.command.len(), context, effects);
+        let decision = trial.apply_for_views(command, proposal.command.len(), context, effects);
         let outcome = decision.ok().filter(|outcome| !outcome.is_rejected());
         match outcome {
             Some(_) => *self = trial,
@@ -204,7 +205,7 @@ impl Machine {
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
         let superseded = superseded_wills(&self.sessions, &command, &self.topics, context);
         let mut decision =
-            self.apply_with_jobs(command, proposal.command.len(), context, &mut effects);
+            self.apply_for_views(command, proposal.command.len(), context, &mut effects);
         if matches!(
             decision,
             Err(Rejection::ExclusiveWriter | Rejection::OverlappingWriter)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Derivation, PUBLISHED_PER_WORK, is_kept, note};
+use super::{Derivation, PUBLISHED_PER_WORK, is_kept, is_queued, note};
 use crate::effect::Effect;
 use crate::limits::VIEW_EXPANDED_MAX;
 use crate::security::permission::PathPermission;
@@ -225,7 +225,9 @@ impl Derivation<'_, '_> {
             TopicType::Json => source.info().added.max(definition.put),
             _ => source.info().added,
         });
-        if !is_other && since.is_some_and(|since| topic.version() >= since) {
+        let is_passed = since.is_some_and(|since| topic.version() >= since)
+            || self.awaits_stored_value(claim.view, &claim.source);
+        if !is_other && is_passed {
             return;
         }
         // Nothing but another topic has no value again.
@@ -270,10 +272,11 @@ impl Derivation<'_, '_> {
         self.spend(1 + value.as_ref().map_or(0, Bytes::len) / PUBLISHED_PER_WORK);
         if is_kept(&topic, transient) {
             note(&mut self.open, self.views, &topic, Occasion::VALUE);
-        } else {
-            let index = self.context.index;
+        }
+        let (index, rules) = (self.context.index, self.context.rules);
+        if is_queued(self.views, &topic, transient, rules) {
             let passed = || PassedValue::new(index, value.clone(), headers.clone(), transient);
-            self.views.pass_on(&topic, turn, passed);
+            self.views.pass_on(&topic, turn, rules, passed);
         }
         self.effects.push(Effect::Value { topic, value, headers, transient, dealt: None });
     }

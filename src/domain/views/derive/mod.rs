@@ -21,10 +21,12 @@ use super::timing::Reading;
 use crate::context::{Context, Effects};
 use crate::effect::Effect;
 use crate::id::TopicId;
+use crate::legacy::Rules;
 use crate::limits::{VIEW_CHAIN_MAX, VIEW_COMPARISON_WORK_MAX, VIEW_WORK_MAX};
 use crate::security::permission::PathPermission;
 use crate::security::revisions::VersionedStore;
 use crate::selector::Selector;
+use crate::topic::headers::Headers;
 use crate::topic::info::TopicInfo;
 use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
@@ -171,7 +173,7 @@ fn value_of(topic: &Topic) -> SourceValue<'_> {
 impl Derivation<'_, '_> {
     /// Collects the changes that the command itself has made.
     fn take_in(&mut self) {
-        let (index, mut free) = (self.context.index, Vec::new());
+        let (index, rules, mut free) = (self.context.index, self.context.rules, Vec::new());
         for event in self.effects.own() {
             match &event.effect {
                 Effect::TopicAdded(info) => note(&mut self.open, self.views, info, Occasion::NEW),
@@ -182,13 +184,15 @@ impl Derivation<'_, '_> {
                     }
                     note(&mut self.open, self.views, info, Occasion::NEW);
                 }
-                Effect::Value { topic, transient, .. } if is_kept(topic, *transient) => {
-                    note(&mut self.open, self.views, topic, Occasion::VALUE);
-                }
                 Effect::Value { topic, value, headers, transient, .. } => {
-                    let (headers, transient) = (headers.clone(), *transient);
-                    let value = || PassedValue::new(index, value.clone(), headers, transient);
-                    self.views.pass_on(topic, None, value);
+                    if is_kept(topic, *transient) {
+                        note(&mut self.open, self.views, topic, Occasion::VALUE);
+                    }
+                    if is_queued(self.views, topic, *transient, rules) {
+                        let (headers, transient) = (headers.clone(), *transient);
+                        let value = || PassedValue::new(index, value.clone(), headers, transient);
+                        self.views.pass_on(topic, None, rules, value);
+                    }
                 }
                 _ => {}
             }
@@ -276,10 +280,17 @@ impl Derivation<'_, '_> {
         let work = Work::within(self.context.work());
         let topic = known.and_then(|id| self.topics.get(id)).or_else(|| self.topics.at(source));
         let compared = comparison_work(specification.selector(), source, self.context.work());
-        let reading = match compared {
+        let mut reading = match compared {
             Some(_) => read(self.topics, view, source, topic, &work),
             None => Err(Missing::NotSelected),
         };
+        if let Ok(reading) = &mut reading
+            && self.awaits_stored_value(number, source)
+        {
+            // A new reference topic gets the value in its turn too.
+            reading.headers = Headers::none();
+            reading.topics.iter_mut().for_each(|mapped| mapped.value = None);
+        }
         self.spend(
             1 + work.done() / BYTES_PER_WORK + compared.unwrap_or(0) / COMMAND_WORK_PER_WORK,
         );
@@ -307,6 +318,11 @@ impl Derivation<'_, '_> {
 /// Whether a topic keeps a value that is published.
 fn is_kept(topic: &TopicInfo, transient: bool) -> bool {
     !transient && !topic.specification.dont_retain_value()
+}
+
+/// Whether a published value reaches the views through the queue. A stored value must not overtake the values of its topic.
+fn is_queued(views: &ViewTable, topic: &TopicInfo, transient: bool, rules: &Rules) -> bool {
+    !is_kept(topic, transient) || views.has_queued(&topic.path) && rules.views_keep_order_of_values
 }
 
 /// Adds a changed topic to those that are to be passed to the views, if one selects it: most reference topics would only

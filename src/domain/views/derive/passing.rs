@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use super::{BYTES_PER_WORK, Derivation, UPDATES_PER_SEARCH, is_kept};
 use crate::topic::headers::Headers;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
 use crate::topic::record::DigestedValue;
 use crate::views::map::{SourceValue, Work};
-use crate::views::table::{Claim, Occasion, Outputs, PassedValue, Passing, Turn};
+use crate::views::table::{Claim, Occasion, Outputs, PassedValue, Passing, Turn, View};
 
 impl Derivation<'_, '_> {
     /// Passes values to the views in their order, until there are none or the work is done.
@@ -36,16 +38,39 @@ impl Derivation<'_, '_> {
         }
     }
 
+    /// Whether a view gets the stored value of a source from the queue, and so must not copy it from the topic yet. A view with a
+    /// throttle skips transient values anyway, so its stored values do not wait for them.
+    pub(super) fn awaits_stored_value(&self, number: u64, source: &TopicPath) -> bool {
+        let forwards_all = |view: &View| {
+            let specification = &view.definition.specification;
+            let options = &specification.options;
+            specification.is_by_path() && options.delay_ms.is_none() && options.throttle.is_none()
+        };
+        let is_queued = |topic: &TopicInfo| {
+            is_kept(topic, false) && self.views.has_queued_update(topic, number)
+        };
+        self.views.has_queued(source)
+            && self.context.rules.views_keep_order_of_values
+            && self.topics.at(source).is_some_and(|topic| is_queued(topic.info()))
+            && self.views.get(number).is_some_and(forwards_all)
+    }
+
     /// Passes a value to the reference topics that a view makes of its topic. Views that read it for their paths have none.
     fn pass(&mut self, number: u64, turn: &Turn, passed: &PassedValue) {
         let source = &turn.topic;
         let (Some(view), Some(topic)) = (self.views.get(number), self.topics.at(source)) else {
             return;
         };
-        // Another topic is there, or it has kept a newer value than a transient one. Those that it does not keep all pass.
+        // Another topic is there, or the view has copied the stored value from the topic, and this value would come too late.
         let keeps_values = !topic.info().specification.dont_retain_value();
-        let is_overtaken = topic.info().added > passed.at
-            || passed.is_transient && keeps_values && topic.version() > passed.at;
+        let is_late = match passed.is_transient {
+            true => topic.version() > passed.at && !self.awaits_stored_value(number, source),
+            false => {
+                self.context.rules.views_keep_order_of_values
+                    && view.definition.specification.options.throttle.is_some()
+            }
+        };
+        let is_overtaken = topic.info().added > passed.at || keeps_values && is_late;
         let (definition, topic_type) = (Arc::clone(&view.definition), topic.topic_type());
         let specification = &definition.specification;
         // A delay is for values that are kept.
@@ -86,7 +111,7 @@ impl Derivation<'_, '_> {
                 let (headers, turn) = (passed.headers.clone(), Some(turn.number));
                 self.announce(info, value.clone(), headers, turn, passed.is_transient);
             } else if self.has_room_for(number, path, value.as_ref()) {
-                // The view keeps what its source does not.
+                // The source has stored the value, or the view keeps what its source does not.
                 self.set(&info, value.clone(), &passed.headers);
             }
         }
@@ -97,13 +122,14 @@ impl Derivation<'_, '_> {
 mod tests {
     use crate::apply::fixture::{Fixture, ONE, json, path, plain, set, string, update, with};
     use crate::command::archive::StoredCommand;
+    use crate::command::entry::{Payload, Proposal};
     use crate::command::{
         AddTopic, AnyUpdate, ApplyRemote, Command, DeriveTopics, PutRemote, RemoteChange,
         RemoveTopics, SetByPath, SetTopic, UpdateWith,
     };
     use crate::constraint::Constraint;
     use crate::effect::Effect;
-    use crate::id::Index;
+    use crate::id::{Index, Origin};
     use crate::machine::Machine;
     use crate::outcome::Outcome;
     use crate::topic::specification::{Specification, TopicType};
@@ -120,18 +146,21 @@ mod tests {
         fixture.text(fixture.machine.topic_at(&path(at)).unwrap().info().id)
     }
 
+    fn values_at(effects: Vec<Effect>, at: &str) -> impl Iterator<Item = String> {
+        effects.into_iter().filter_map(move |effect| match effect {
+            Effect::Value { topic, value, .. } if topic.path.as_str() == at => {
+                Some(String::from_utf8(value?.to_vec()).unwrap())
+            }
+            _ => None,
+        })
+    }
+
     /// Does what the leader does; gives what is published at a path meanwhile.
     fn follow(fixture: &mut Fixture, at: &str) -> Vec<String> {
         let mut published = Vec::new();
         while fixture.machine.views().has_work() {
             let derive = Command::DeriveTopics(DeriveTopics { work: 2_000 });
-            let effects = fixture.cluster(derive).1.into_iter();
-            published.extend(effects.filter_map(|effect| match effect {
-                Effect::Value { topic, value, .. } if topic.path.as_str() == at => {
-                    Some(String::from_utf8(value?.to_vec()).unwrap())
-                }
-                _ => None,
-            }));
+            published.extend(values_at(fixture.cluster(derive).1, at));
         }
         published
     }
@@ -344,19 +373,83 @@ mod tests {
         }
     }
 
-    #[test]
-    fn without_room_the_oldest_values_are_left_out() {
-        let mut fixture = fixture();
-        fixture.add("a", unkept(TopicType::Json));
-        let view = "map a to b as <value(/x)> with properties DONT_RETAIN_VALUE:false";
-        put(&mut fixture, "v", view);
-        let update = |number: usize| {
-            let text = format!("{{\"x\":{number},\"y\":\"{}\"}}", "y".repeat(10 * 1_024));
-            set("a", json(&text))
+    /// Sends commands in one entry, and lets the views catch up. Returns the outcomes, and the values published at a path.
+    fn burst(
+        fixture: &mut Fixture,
+        commands: impl IntoIterator<Item = Command>,
+        at: &str,
+    ) -> (Vec<Outcome>, Vec<String>) {
+        let first = fixture.origin(ADMIN);
+        let proposal = |(request, command): (u64, Command)| Proposal {
+            origin: Origin { request, ..first },
+            command: command.encode(),
         };
-        fixture.send_all(ADMIN, (1..=400).map(update));
-        let rest = follow(&mut fixture, "b");
-        assert!((20..30).contains(&rest.len()), "{rest:?}");
-        assert_eq!(rest.last().map(String::as_str), Some("400"));
+        let proposals = (first.request..).zip(commands).map(proposal).collect();
+        fixture.entry += 1;
+        let payload = Payload { log_time_ms: fixture.log_time_ms, wall_time_ms: 0, proposals };
+        let applied = fixture.machine.apply(fixture.entry, &payload);
+        let outcomes = applied.outcomes.into_iter().map(|it| it.outcome).collect();
+        let effects = applied.events.into_iter().map(|it| it.effect).collect();
+        let mut published: Vec<String> = values_at(effects, at).collect();
+        let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
+        let mut restored = Fixture { machine: restored.with_low_limits(), ..fixture.clone() };
+        let later = follow(fixture, at);
+        assert_eq!(follow(&mut restored, at), later);
+        assert_eq!(restored.machine.hash(), fixture.machine.hash());
+        published.extend(later);
+        (outcomes, published)
+    }
+
+    #[test]
+    fn a_topic_that_fills_the_queue_is_refused_and_loses_nothing() {
+        let mut fixture = fixture();
+        for at in ["a/busy", "a/quiet"] {
+            fixture.add(at, unkept(TopicType::Json));
+        }
+        put(&mut fixture, "v", "map ?a// to b/<path(1)> as <value(/x)>");
+        let update = |at: &str, number: usize| {
+            set(at, json(&format!("{{\"x\":{number},\"y\":\"{}\"}}", "y".repeat(10 * 1_024))))
+        };
+        let flood = (0..400).map(|number| update("a/busy", number));
+        let (outcomes, copies) = burst(&mut fixture, flood.chain([update("a/quiet", 0)]), "b/busy");
+        let accepted = (0..400).filter(|number| !outcomes[*number].is_rejected());
+        assert_eq!(copies, accepted.map(|number| number.to_string()).collect::<Vec<_>>());
+        assert!(matches!(outcomes[399], Outcome::Rejected(reason) if reason.code() == 502));
+        assert!(!outcomes[400].is_rejected(), "another topic has room");
+        assert_eq!(burst(&mut fixture, [update("a/busy", 399)], "b/busy").1, ["399"]);
+    }
+
+    #[test]
+    fn messages_keep_their_place_among_stored_values() {
+        let update = |number: usize| {
+            let value = string(&number.to_string());
+            let update = AnyUpdate::ByPath(SetByPath { path: path("a"), value });
+            let transient = number % 3 != 0;
+            let options = UpdateOptions { transient, always: true, ..UpdateOptions::default() };
+            Command::UpdateWith(UpdateWith { update, options })
+        };
+        // The work of the entry ends at another value for each start, and before the source is added for the last one.
+        for (start, others) in [(0, 0), (1, 0), (2, 0), (1, 600)] {
+            for at in ["b", "c", "d"] {
+                let mut fixture = fixture();
+                fixture.add("other", plain(TopicType::String));
+                put(&mut fixture, "u", "map other to copy");
+                put(&mut fixture, "v", "map a to b");
+                put(&mut fixture, "w", "map b to c");
+                put(&mut fixture, "x", "map a to d with properties DONT_RETAIN_VALUE:true");
+                let add = AddTopic { path: path("a"), specification: plain(TopicType::String) };
+                let commands = (0..others)
+                    .map(|number| set("other", string(&number.to_string())))
+                    .chain([Command::AddTopic(add)])
+                    .chain((start..=400).map(update));
+                let (outcomes, copies) = burst(&mut fixture, commands, at);
+                assert!(!outcomes.iter().any(Outcome::is_rejected));
+                let copies: Vec<usize> = copies.iter().map(|it| it.parse().unwrap()).collect();
+                assert!(copies.is_sorted_by(|a, b| a < b), "{at}: {copies:?}");
+                let lost = (start..=400).find(|it| it % 3 != 0 && !copies.contains(it));
+                assert_eq!(lost, None, "{at}");
+                assert_eq!(kept(&fixture, "c").as_deref(), Some("399"));
+            }
+        }
     }
 }

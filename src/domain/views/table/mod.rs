@@ -151,6 +151,7 @@ pub struct ViewTable {
     /// Values that topics do not keep and that were not passed to all views.
     passing: OrdMap<Turn, Passing>,
     passing_bytes: usize,
+    passing_topics: OrdMap<TopicPath, passing::OfTopic>,
     /// Views that are not complete, or have no room.
     unfinished: OrdSet<u64>,
     references: usize,
