@@ -194,7 +194,7 @@ async fn identifiers_and_permissions_belong_to_principals() {
     let apply =
         async |script| soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
     apply(
-        "add principal \"ann\" \"pw\" []\nset \"CLIENT\" path \"secret\" permissions []\n\
+        "add principal \"ann\" \"pw\" [\"CLIENT\"]\nset \"CLIENT\" path \"secret\" permissions []\n\
            set \"ADMINISTRATOR\" path \"secret\" permissions [UPDATE_TOPIC MODIFY_TOPIC]",
     )
     .await;
@@ -295,9 +295,12 @@ async fn a_message_that_is_not_retained_leaves_no_topic() {
 async fn the_figures_of_the_node_need_the_permission_to_see_its_status() {
     let node = Node::start().await;
     let (address, admin) = (serve_mqtt(&node).await, node.client().await);
-    soon(admin.change_security("add principal \"ann\" \"pw\" []", ScriptOptions::default()))
-        .await
-        .unwrap();
+    soon(
+        admin
+            .change_security("add principal \"ann\" \"pw\" [\"CLIENT\"]", ScriptOptions::default()),
+    )
+    .await
+    .unwrap();
     let mut ann = Device::connect(address, Login { user: "ann", password: "pw", ..FIVE }).await;
     let mut device = Device::connect(address, FIVE).await;
     for device in [&mut ann, &mut device] {
