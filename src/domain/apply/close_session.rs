@@ -58,6 +58,7 @@ impl StoredCommand for CloseSession {
 
 impl CommandRules for CloseSession {
     const SENDER: Sender = Sender::Either;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

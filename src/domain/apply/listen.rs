@@ -67,6 +67,7 @@ impl StoredCommand for Listen {
 
 impl CommandRules for Listen {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -85,6 +85,7 @@ impl StoredCommand for RecordReceipts {
 
 impl CommandRules for RecordReceipts {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

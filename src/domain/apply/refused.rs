@@ -18,6 +18,7 @@ pub struct Refused {
 
 impl CommandRules for Refused {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -70,6 +70,7 @@ pub(super) fn kind(choices: &mut Choices<'_>) -> HandlerKind {
 
 impl CommandRules for RegisterHandler {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -55,6 +55,7 @@ impl StoredCommand for ReleaseLock {
 
 impl CommandRules for ReleaseLock {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -47,6 +47,7 @@ impl StoredCommand for ReleaseMessage {
 
 impl CommandRules for ReleaseMessage {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

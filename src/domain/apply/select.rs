@@ -66,6 +66,7 @@ impl StoredCommand for Select {
 
 impl CommandRules for Select {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -48,6 +48,7 @@ impl StoredCommand for SetReconnectTimeout {
 
 impl CommandRules for SetReconnectTimeout {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

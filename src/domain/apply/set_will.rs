@@ -131,6 +131,7 @@ impl StoredCommand for SetWill {
 
 impl CommandRules for SetWill {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         self.will

@@ -61,6 +61,7 @@ impl StoredCommand for SettleRemainder {
 
 impl CommandRules for SettleRemainder {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

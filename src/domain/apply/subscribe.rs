@@ -169,6 +169,7 @@ impl StoredCommand for Subscribe {
 
 impl CommandRules for Subscribe {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -55,6 +55,7 @@ impl StoredCommand for UnregisterHandler {
 
 impl CommandRules for UnregisterHandler {
     const SENDER: Sender = Sender::Session;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -26,6 +26,9 @@ pub(crate) trait CommandRules {
     /// Whether it is an update of a topic's value. The host does not call [`authorize`](Self::authorize) for an update
     /// of a session that may update every topic.
     const IS_UPDATE: bool = false;
+    /// Whether it counts towards the publish rate. A session must be able to subscribe, acknowledge, wait for its turn and
+    /// leave at any rate of writes.
+    const IS_RATE_LIMITED: bool = true;
 
     /// The topics that it names, to look them up, write or remove them.
     fn target(&self) -> Target<'_>;

@@ -162,6 +162,15 @@ impl Command {
         ask!(self, command => is_update(command))
     }
 
+    /// Whether it counts towards the publish rate.
+    #[must_use]
+    pub fn is_rate_limited(&self) -> bool {
+        fn is_rate_limited<C: CommandRules>(_: &C) -> bool {
+            C::IS_RATE_LIMITED
+        }
+        ask!(self, command => is_rate_limited(command))
+    }
+
     /// The topics that it names for writing.
     #[must_use]
     pub fn target(&self) -> Target<'_> {

@@ -1,5 +1,6 @@
 //! Fronts beside the native one.
 
+mod across;
 mod console_reads;
 mod http2;
 mod json_front;
@@ -8,11 +9,8 @@ mod native_socket;
 mod operations;
 mod past_events;
 mod protocol;
-mod publish_rate;
-mod stale_credentials;
 mod web_attacks;
 mod web_events;
 mod web_rest;
 mod web_socket;
 mod web_standards;
-mod withdrawals;

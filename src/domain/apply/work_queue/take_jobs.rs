@@ -64,6 +64,7 @@ impl StoredCommand for TakeJobs {
 
 impl CommandRules for TakeJobs {
     const SENDER: Sender = Sender::Either;
+    const IS_RATE_LIMITED: bool = false;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -115,30 +115,12 @@ pub(super) fn rate_of(context: &GatewayContext, entitlement: Entitlement) -> Opt
     }
 }
 
-/// A command counts unless it is listed here, so that a new command cannot escape the limit.
 fn writes(command: &Command) -> usize {
-    match command {
-        // A session must be able to subscribe, acknowledge, wait for its turn and leave at any rate of writes.
-        Command::Select(_)
-        | Command::Subscribe(_)
-        | Command::Listen(_)
-        | Command::Unlisten(_)
-        | Command::RegisterHandler(_)
-        | Command::UnregisterHandler(_)
-        | Command::RecordReceipts(_)
-        | Command::ReleaseMessage(_)
-        | Command::SettleRemainder(_)
-        | Command::TakeJobs(_)
-        | Command::AcquireLock(_)
-        | Command::ReleaseLock(_)
-        | Command::SetWill(_)
-        | Command::SetReconnectTimeout(_)
-        | Command::CloseSession(_)
-        | Command::Refused(_) => return 0,
-        Command::PrependEvents(prepend) => return prepend.events.len().max(1),
-        _ => {}
+    if let Command::PrependEvents(prepend) = command {
+        return prepend.events.len().max(1);
     }
     match command.target() {
+        _ if !command.is_rate_limited() => 0,
         Target::Copies(_) | Target::Path(_, Access::LookUp | Access::PublishWill(_)) => 0,
         Target::Nothing | Target::Id(..) | Target::Path(..) | Target::Selector(_) => 1,
         // A transaction that only checks is written to the log too.

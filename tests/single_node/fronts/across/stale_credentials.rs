@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use quorate::client::{ClientConfig, Credentials};
 
-use super::web_rest::{ADMIN, Web, head};
+use crate::fronts::web_rest::{ADMIN, Web, head};
 use crate::harness::{Node, soon};
 
 /// More than an address may guess passwords.

@@ -17,13 +17,13 @@ use quorate::protocol::record::{Target, put_record};
 use quorate::protocol::{ClientMessage, ServerMessage};
 use serde_json::{Value, json};
 
-use super::mqtt::device::{Device, FIVE, Login, serve_mqtt};
-use super::web_rest::Web;
-use super::web_socket::Page;
-use crate::harness::{Node, path, soon};
+use crate::fronts::mqtt::device::{Device, FIVE, Login, serve_mqtt};
+use crate::fronts::web_rest::Web;
+use crate::fronts::web_socket::Page;
+use crate::harness::{Counter, Node, path, soon};
 use crate::hostile::{Raw, command};
 
-const SAMPLES: &str = include_str!("../../fixtures/protocol/messages.json.txt");
+const SAMPLES: &str = include_str!("../../../fixtures/protocol/messages.json.txt");
 /// The commands that the manual exempts.
 const FREE: [&str; 10] = [
     "open_topic",
@@ -37,7 +37,9 @@ const FREE: [&str; 10] = [
     "set_will",
     "take_jobs",
 ];
-/// At one write per second, the last of these calls begins after two seconds.
+/// The second call exceeds the rate, unless the machine needs a second for the first.
+const ATTEMPTS_MAX: u64 = 10;
+/// At one write per second, the last of these calls begins after two seconds or more.
 const CALLS: u64 = 4;
 const LEAST_TIME: Duration = Duration::from_millis(1_800);
 
@@ -133,6 +135,8 @@ fn writing_lines(own: SocketAddr) -> Vec<Value> {
     let samples = SAMPLES.replace("10.0.0.1:7400", &own.to_string());
     let commands =
         samples.lines().filter_map(|line| line.strip_prefix("command-")?.split_once(' '));
+    // This sample has an invalid constraint. Other samples have the same command.
+    let commands = commands.filter(|(name, _)| *name != "set-topic");
     let commands =
         commands.map(|(_, line)| serde_json::from_str::<Value>(line).unwrap()["command"].take());
     let writing = commands.filter(|it| FREE.iter().all(|free| it.get(free).is_none()));
@@ -176,7 +180,10 @@ async fn every_writing_call_of_every_front_counts() {
     let node = Node::start().await;
     let (admin, web, mqtt) = (node.client().await, Web::of(&node).await, serve_mqtt(&node).await);
     let topic = soon(admin.add_topic("records", TopicType::Json)).await.unwrap().topic;
-    let series = Specification::new(TopicType::Json, [("TIME_SERIES", "true")]);
+    let series = Specification::new(
+        TopicType::Json,
+        [("TIME_SERIES", "true"), ("TIME_SERIES_RETAINED_RANGE", "limit 10")],
+    );
     soon(admin.add_topic("series", &series.unwrap())).await.unwrap();
     let lines = writing_lines(node.address());
     assert!(lines.len() > 25, "{lines:?}");
@@ -215,13 +222,27 @@ async fn every_writing_call_of_every_front_counts() {
         table.push((format!("MQTT {call:?}"), Caller::Mqtt(device, call)));
     }
 
-    let escapes = table.into_iter().map(async |(name, mut caller)| {
-        let began = Clock::system().now();
-        for number in 1..=CALLS {
+    // One caller at a time, so that the metric shows whose call was counted. A slow machine could feign a delay.
+    let limited = Counter::of("quorate_publish_rate_limited_total", "");
+    let (mut counted, mut escaped) = (Vec::new(), Vec::new());
+    for (name, mut caller) in table {
+        let (before, mut number) = (limited.now(), 0);
+        while limited.now() <= before && number < ATTEMPTS_MAX {
+            number += 1;
             caller.call(number).await;
         }
-        (began.elapsed() < LEAST_TIME).then_some(name)
+        match limited.now() > before {
+            true => counted.push((name, caller, number)),
+            false => escaped.push(name),
+        }
+    }
+    assert!(escaped.is_empty(), "not counted: {escaped:#?}");
+    let delays = counted.into_iter().map(async |(name, mut caller, last)| {
+        let began = Clock::system().now();
+        for number in 1..=CALLS {
+            caller.call(last + number).await;
+        }
+        assert!(began.elapsed() >= LEAST_TIME, "not delayed: {name}");
     });
-    let escaped: Vec<String> = join_all(escapes).await.into_iter().flatten().collect();
-    assert!(escaped.is_empty(), "{escaped:#?}");
+    join_all(delays).await;
 }

@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::mqtt::device::{Device, FIVE, Login, serve_mqtt};
-use super::web_rest::{Web, head};
-use super::web_socket::Page;
+use crate::fronts::mqtt::device::{Device, FIVE, Login, serve_mqtt};
+use crate::fronts::web_rest::{Web, head};
+use crate::fronts::web_socket::Page;
 use crate::harness::{Node, soon};
 
 const HOUR: Duration = Duration::from_secs(3_600);

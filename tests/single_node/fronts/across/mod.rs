@@ -1,0 +1,5 @@
+//! Rules that hold on every front.
+
+mod publish_rate;
+mod stale_credentials;
+mod withdrawals;
