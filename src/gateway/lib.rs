@@ -159,10 +159,8 @@ impl Gateway {
         );
         supervisor
             .spawn_until_stop("key updates", external::key_updates::run(Arc::clone(&context)));
-        supervisor.spawn_until_stop(
-            "closed rules",
-            session::credentials::closed_rules::run(Arc::clone(&context)),
-        );
+        supervisor
+            .spawn_until_stop("closed rules", diagnosis::closed_rules::run(Arc::clone(&context)));
         supervisor.spawn_until_stop("expired logins", external::expiry::run(Arc::clone(&context)));
         for (worker, socket) in endpoint.sockets().enumerate() {
             let run = native::listener::run(Arc::clone(&context), socket.clone(), worker, stop());

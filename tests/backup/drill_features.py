@@ -65,7 +65,7 @@ class Credentials(Feature):
     def before(self) -> None:
         self.logins: dict[str, Path] = {}
         for name in ("kept", "removed", "revoked", "rotated"):
-            self.add_password(f"password of {name}", name, "--create")
+            self.add_password(f"password of {name}", name, "--create", "--role", "TOPIC_CONTROL")
         for name in ("kept", "removed", "revoked"):
             self.add_token(f"token of {name}", name)
         self.oracle.equal("the logins at first", set(self.logins), self.accepted())

@@ -147,7 +147,9 @@ fn a_new_password_creates_a_principal_only_on_request() {
     assert_eq!(code, Some(1), "{error}");
     assert!(error.contains("no principal \"admim\"; there is \"admin\""), "{error}");
     let with_role = ["bob", "--create", "--role", "CLIENT_CONTROL"];
-    for created in [&["ann", "--create"][..], &["ann"], &with_role] {
+    let (code, _, error) = set(&["ann", "--create"]);
+    assert!(code == Some(2) && error.contains("--role"), "{error}");
+    for created in [&["ann", "--create", "--role", "TOPIC_CONTROL"][..], &["ann"], &with_role] {
         let (code, _, error) = set(created);
         assert_eq!(code, Some(0), "{error}");
     }

@@ -68,9 +68,9 @@ async fn wrong_credentials_are_refused_by_name() {
     admin.close().await;
 }
 
-/// Sets the password of `ann` without a session.
+/// Sets the password of `admin` without a session.
 async fn set_password(node: &Node, credentials: Credentials) -> Answer {
-    let password = NewPassword { principal: "ann".to_owned(), password: "new".to_owned() };
+    let password = NewPassword { principal: "admin".to_owned(), password: "new".to_owned() };
     let query = Query::SetPassword(password);
     let read = Read { level: Level::Local, at_least: None, deadline_ms: None, query };
     let client = "raw".to_owned();
@@ -86,7 +86,7 @@ async fn set_password(node: &Node, credentials: Credentials) -> Answer {
 async fn the_administrator_needs_no_session_to_set_a_password() {
     let node = Node::start().await;
     assert_eq!(set_password(&node, node.hello().credentials).await, Answer::Configured);
-    node.try_client(|config| config.password("ann", "new")).await.unwrap().close().await;
+    node.try_client(|config| config.password("admin", "new")).await.unwrap().close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -192,6 +192,12 @@ async fn the_administrator_changes_passwords() {
     let node = Node::start().await;
     let admin = node.client().await;
     admin.set_password("admin", "other").await.unwrap();
+    let unknown = admin.set_password("ann", "hers").await.unwrap_err();
+    assert_eq!(unknown.code(), Some(ErrorCode::NoSuchPrincipal));
+    admin
+        .change_security("add principal \"ann\" \"first\"", ScriptOptions::default())
+        .await
+        .unwrap();
     admin.set_password("ann", "hers").await.unwrap();
     admin.set_password("ann", "").await.unwrap_err();
     assert!(node.try_client(|config| config).await.is_err(), "the old password");

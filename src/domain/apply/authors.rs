@@ -56,7 +56,7 @@ impl Authors<'_> {
         self.configuration.trees_mut().change_authors(|it| Some(former_author(it, &configuration)));
         let store = configuration.security().store();
         self.change_roles(|principal, recorded| {
-            // The user of a handler cannot be told from a removed principal.
+            // The user of a handler looks like a removed principal.
             let is_blocked =
                 configuration.logins().revocation(principal).is_some_and(|it| it.is_blocked);
             let present =
@@ -109,16 +109,4 @@ fn former_author(mapping: &BranchMapping, configuration: &Configuration) -> Mapp
     let able = candidates
         .find(|it| mapping.forbidden_target(&known.of(security, it.identity())).is_none());
     able.unwrap_or_else(|| author(ADMINISTRATOR))
-}
-
-pub(crate) fn follow_authors(
-    before: &SecurityStore,
-    security: &crate::security::revisions::VersionedStore,
-    topics: &mut TopicTree,
-    views: &mut ViewTable,
-) {
-    let mut configuration = Configuration::default();
-    configuration.restore_feature_level(crate::node::feature_level::FeatureLevel::NEWEST);
-    configuration.restore_security(security.clone());
-    Authors { topics, views, configuration: &mut configuration }.follow(before);
 }

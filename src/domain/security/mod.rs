@@ -17,4 +17,3 @@ pub mod rights;
 pub mod script;
 pub mod store;
 pub mod template;
-mod wildcards;

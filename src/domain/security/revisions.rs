@@ -9,9 +9,7 @@ use super::logins::Logins;
 use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
 use super::store::{ConsoleTokens, Leniency, SecurityStore};
 use crate::id::Index;
-use crate::legacy::Rules;
 use crate::limits;
-use crate::node::feature_level::FeatureLevel;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +107,7 @@ impl VersionedStore {
         let rise = Statement::AdoptSafeDefaults.to_string();
         let has_risen =
             self.revisions.iter().any(|it| it.principal.is_empty() && *it.script == rise);
-        let of_base = if has_risen { Rules::of(FeatureLevel::SERVED).leniency() } else { leniency };
+        let of_base = if has_risen { Leniency::ALL } else { leniency };
         for (store, leniency) in [(&mut self.store, leniency), (&mut self.base, of_base)] {
             let store = Arc::make_mut(store);
             store.leniency = leniency;

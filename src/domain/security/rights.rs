@@ -20,7 +20,7 @@ use super::permission::{GlobalPermission, GlobalPermissions, PathPermission, Pat
 use super::revisions::VersionedStore;
 use super::store::SecurityStore;
 use super::template::PathTemplate;
-use super::wildcards::WildcardRule;
+use super::template::wildcards::WildcardRule;
 
 /// What a client may do, ready to be asked often.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

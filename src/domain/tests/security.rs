@@ -196,9 +196,10 @@ fn what_a_handler_allows_gets_no_roles_of_a_principal_of_the_same_name() {
     let script = "add principal \"ann\" hash \"$argon2id$x\" [\"ADMINISTRATOR\"]";
     let store = SecurityStore::defaults().changed(&Script::parse(script).unwrap(), "").unwrap();
     let given = ["OPERATOR".to_owned()];
-    assert_eq!(store.roles_of("ann"), ["ADMINISTRATOR", "CLIENT"]);
-    assert_eq!(store.roles_with("ann", &given), ["CLIENT", "OPERATOR"]);
-    assert_eq!(store.roles_with("", &given), ["ANONYMOUS", "OPERATOR"]);
+    assert_eq!(store.roles_of("ann"), ["ADMINISTRATOR"]);
+    assert_eq!(store.roles_with("ann", &given), ["OPERATOR"]);
+    assert_eq!(store.roles_with("", &given), ["OPERATOR"]);
+    assert_eq!(store.roles_with("", &[]), ["ANONYMOUS"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! only to the node that has served it.
 
 pub mod activity;
+pub(crate) mod closed_rules;
 pub(crate) mod disconnections;
 pub(crate) mod explanation;
 pub(crate) mod remotes;

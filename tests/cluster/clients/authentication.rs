@@ -112,7 +112,7 @@ async fn point_27_a_wrong_password_denies_and_later_handlers_decide_on_unknown_p
         let info = soon(bob.session_info()).await.unwrap();
         assert_eq!(
             (&*info.principal, &info.roles[..]),
-            ("bob", &["CLIENT", "OPERATOR"].map(String::from)[..])
+            ("bob", &["OPERATOR"].map(String::from)[..])
         );
         assert_eq!(info.properties["team"], "blue");
         for principal in ["bob", "nobody"] {

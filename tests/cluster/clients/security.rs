@@ -282,7 +282,7 @@ async fn nothing_that_follows_a_revocation_in_the_log_is_delivered() {
         cluster.settle().await;
         let gateways = Gateways::open(&cluster);
         let admin = gateways.client(&["n1"]).await;
-        let rules = "add principal \"ann\" \"secret\" [\"INSIDER\"]\n\
+        let rules = "add principal \"ann\" \"secret\" [\"CLIENT\" \"INSIDER\"]\n\
                      set \"CLIENT\" path \"secret\" permissions []\n\
                      set \"ADMINISTRATOR\" path \"secret\" permissions [UPDATE_TOPIC MODIFY_TOPIC]\n\
                      set \"INSIDER\" path \"secret\" permissions [READ_TOPIC]";

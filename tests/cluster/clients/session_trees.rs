@@ -97,6 +97,8 @@ async fn sessions_see_different_topics_at_one_path_and_keep_them_on_the_next_nod
     sees(&mut blue_events, &mut blue_knows, &[("team/own", 3)]).await;
     sees(&mut red_events, &mut red_knows, &[("team/own", 3)]).await;
 
+    let trust = "trust client proposed property \"Team\" if value in [\"blue\" \"red\"]";
+    soon(admin.change_security(trust, ScriptOptions::default())).await.unwrap();
     // What was there before is hidden by the mapping.
     assert_eq!(soon(admin.put_branch_mapping("team", &ROWS)).await, Ok(true));
     assert_eq!(soon(admin.put_branch_mapping("team", &ROWS)).await, Ok(false));
@@ -152,7 +154,7 @@ async fn rights_count_at_the_paths_of_the_session_tree() {
     let gateways = Gateways::open(&cluster);
     let admin = gateways.client(&["n1"]).await;
     set(&admin, "internal/x", 1).await;
-    let rules = "add principal \"ann\" \"secret\" [\"WRITER\"]\n\
+    let rules = "add principal \"ann\" \"secret\" [\"CLIENT\" \"WRITER\"]\n\
                  set \"WRITER\" path \"shared\" permissions [MODIFY_TOPIC READ_TOPIC]\n\
                  set \"WRITER\" path \"open\" permissions [EXPOSE_BRANCH READ_TOPIC]\n\
                  set \"CLIENT\" path \"internal\" permissions []\n\

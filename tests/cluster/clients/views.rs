@@ -114,7 +114,7 @@ async fn views_need_permissions_and_are_refused_by_name() {
     let gateways = Gateways::open(&cluster);
     let admin = gateways.client(&["n1"]).await;
     let add = "add principal \"ann\" \"open sesame\" [\"TOPIC_CONTROL\"]\n\
-               add principal \"bob\" \"open sesame\" []\nisolate path \"secret\"";
+               add principal \"bob\" \"open sesame\" [\"CLIENT\"]\nisolate path \"secret\"";
     soon(admin.change_security(add, ScriptOptions::default())).await.unwrap();
     let named = async |name: &str| {
         let login = |config: quorate::client::ClientConfig| config.password(name, "open sesame");

@@ -35,7 +35,7 @@ class Topics(Case):
         self.use_own_nodes(1)
         self.nodes.run("views", "put", "v", "map ?source// to shown/<path(1)>")
         self.nodes.apply(
-            'add principal "d" "secret" ["D"]\nset "D" path "source" permissions [UPDATE_TOPIC MODIFY_TOPIC]'
+            'add principal "d" "secret" ["CLIENT" "D"]\nset "D" path "source" permissions [UPDATE_TOPIC MODIFY_TOPIC]'
         )
         watcher = self.subscriber("shown/#")
         client = self.client(user="d", password="secret", will=p.will("source/a", "", retain=True))
@@ -48,7 +48,7 @@ class Topics(Case):
 
     def test_a_takeover_publishes_an_empty_will_without_the_permission_to_remove(self) -> None:
         self.use_own_nodes(1)
-        self.nodes.apply('add principal "d" "secret" ["D"]\nset "D" path "a" permissions [UPDATE_TOPIC MODIFY_TOPIC]')
+        self.nodes.apply('add principal "d" "secret" ["CLIENT" "D"]\nset "D" path "a" permissions [UPDATE_TOPIC MODIFY_TOPIC]')
         self.lasting(user="d", password="secret", will=p.will("a", "", retain=True)).publish("a", "1", retain=True)
         watcher = self.subscriber("a")
         self.nodes.apply('set "D" path "a" permissions [UPDATE_TOPIC]')

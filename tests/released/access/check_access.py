@@ -7,6 +7,7 @@ from pathlib import Path
 import store
 from kit import records, without_additions
 from recorded import restore, running, unpack
+from safe_defaults import risen
 from users import Users
 
 from testkit.cluster import Cluster
@@ -18,6 +19,7 @@ HERE = Path(__file__).resolve().parent
 
 def everything(tally: Tally, cluster: Cluster, expected: Json) -> None:
     for command, then in expected["printed"].items():
+        then = risen(then) if command == "security show" else then
         now = without_additions(then, cluster.json(*command.split()))
         tally.equal(f"{Path(cluster.directory).name}: {command}", then, now)
     for root, facts in expected["roots"].items():

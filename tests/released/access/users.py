@@ -41,6 +41,7 @@ class Users:
 
     def check(self) -> None:
         self.logins()
+        self.shared_subjects()
         self.templates()
         self.quotas()
         self.tickets()
@@ -65,6 +66,17 @@ class Users:
             self.equal(f"{name} with a wrong password", BAD_CREDENTIALS, self.login(wire.password(name, "wrong")))
             self.equal(f"{name} with the imported password", None, self.login(wire.password(name, "open sesame")))
 
+    def shared_subjects(self) -> None:
+        """Four sources share the template of `users`, so it is closed until the changelog's step has been taken."""
+        ann = self.session({"credentials": {"token": self.facts["tokens"]["ann"][0]}})
+        self.equal("ann writes a shared branch", DENIED, write(ann, f"{self.root}/users/ann/1"))
+        ann.goodbye()
+        role, branch = f"{self.root}-USER", f"{self.root}/users"
+        self.cluster.apply(
+            f'remove "{role}" permissions for template "{branch}/{{$Subject}}"\n'
+            f'set "{role}" template "{branch}/{{$Principal}}" permissions [READ_TOPIC SELECT_TOPIC UPDATE_TOPIC MODIFY_TOPIC]'
+        )
+
     def templates(self) -> None:
         root = self.root
         ann = self.session({"credentials": {"token": self.facts["tokens"]["ann"][0]}})
@@ -75,7 +87,7 @@ class Users:
             "the properties of a token", ["acme", None], [info["properties"].get(k) for k in ("Tenant", "Floor")]
         )
         for path, code in {
-            "users/ann/1": None,
+            f"users/{root}-app:ann/1": None,
             "users/bob/1": DENIED,
             f"inboxes/{root}-app:ann/1": None,
             "inboxes/ann/1": DENIED,
@@ -121,7 +133,7 @@ class Users:
         visitor.goodbye()
 
     def device(self) -> None:
-        fleet, path = f"{self.root}-fleet", f"{self.root}/users/pump/state"
+        fleet, path = f"{self.root}-fleet", f"{self.root}/users/{self.root}-fleet:pump/state"
         profile = self.cluster.write_profile(
             "user.toml", f'certificate = "{fleet}/pump.pem"\nkey = "{fleet}/pump.key"\n'
         )

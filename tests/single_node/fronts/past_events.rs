@@ -20,7 +20,7 @@ const CURRENT: [&str; 5] = ["c", "d", "e", "f", "end"];
 
 /// Gives the position before the first event.
 async fn fill(node: &Node, admin: &Client) -> String {
-    let rules = "add principal \"ann\" \"secret\"\n\
+    let rules = "add principal \"ann\" \"secret\" [\"CLIENT\"]\n\
                  add principal \"bob\" \"secret\" [\"TOPIC_CONTROL\"]";
     soon(admin.change_security(rules, ScriptOptions::default())).await.unwrap();
     let before = Position::end_of_entry(node.replication.view().applied());

@@ -361,8 +361,7 @@ async fn a_client_that_may_only_write_repeats_a_value() {
     let node = Node::start().await;
     let (admin, web) = (node.client().await, Web::of(&node).await);
     assert_eq!(web.put("s", "", "1").await.status, 201);
-    let rules =
-        "add principal \"ann\" \"secret\"\nset \"CLIENT\" path \"s\" permissions [UPDATE_TOPIC]";
+    let rules = "add principal \"ann\" \"secret\" [\"CLIENT\"]\nset \"CLIENT\" path \"s\" permissions [UPDATE_TOPIC]";
     soon(admin.change_security(rules, ScriptOptions::default())).await.unwrap();
     for value in ["2", "2"] {
         let answer = web.ask_with("PUT /v1/topics/s", &[super::operations::ANN], value).await;
@@ -426,7 +425,9 @@ async fn a_request_with_many_lines_ends_with_the_password() {
     assert_eq!(soon(head(&mut stream)).await.0, 200);
     assert!(soon(part(&mut stream, &mut answers)).await);
     // That of somebody else.
-    soon(client.set_password("ann", "secret")).await.unwrap();
+    soon(client.change_security("add principal \"ann\" \"secret\"", ScriptOptions::default()))
+        .await
+        .unwrap();
     stream.write_all(line(2).as_bytes()).await.unwrap();
     assert!(soon(part(&mut stream, &mut answers)).await);
 
@@ -447,7 +448,7 @@ async fn a_log_in_gets_no_cookie_if_its_principal_is_changed_meanwhile() {
     let web = Web::of(&node).await;
     let admin = node.client().await;
     let apply = |script| soon(admin.change_security(script, ScriptOptions::default()));
-    let rules = "add principal \"ann\" \"secret\"\n\
+    let rules = "add principal \"ann\" \"secret\" [\"CLIENT\"]\n\
         set authentication handlers [\"staff\" \"system\"]";
     apply(rules).await.unwrap();
     let mut staff = soon(admin.authenticator("staff")).await.unwrap();

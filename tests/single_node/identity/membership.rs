@@ -142,7 +142,9 @@ async fn a_branch_mapping_is_filled_only_on_request_and_only_from_credentials() 
     let rules = r#"map issuer "app" claim "/team" to property "Team"
         set "USER" path "me" permissions [SELECT_TOPIC READ_TOPIC]"#;
     apply(&app, rules).await;
-    app.admin.add_topic("users/ann/mail", TopicType::Int64).await.unwrap();
+    for path in ["users/ann/mail", "users/app:ann/mail"] {
+        app.admin.add_topic(path, TopicType::Int64).await.unwrap();
+    }
     let propose = |mut config: ClientConfig| {
         config.credentials = Credentials::Token(app.token_with(&json!({ "team": "ann" })));
         config.properties.insert("Chosen".to_owned(), "ann".to_owned());
@@ -150,9 +152,11 @@ async fn a_branch_mapping_is_filled_only_on_request_and_only_from_credentials() 
     };
     let ann = app.node.client_with(propose).await;
     for (row, is_seen) in [
-        (("template(all)", "users/{$Subject}"), true),
-        (("all", "users/{$Subject}"), false),
-        (("template(has Floor)", "users/{$Subject}"), false),
+        (("template(all)", "users/{$Principal}"), true),
+        // The users of the backend's tickets could have the same subject.
+        (("template(all)", "users/{$Subject}"), false),
+        (("all", "users/{$Principal}"), false),
+        (("template(has Floor)", "users/{$Principal}"), false),
         (("template(all)", "users/{Chosen}"), false),
         (("template(all)", "users/{Team}"), true),
     ] {

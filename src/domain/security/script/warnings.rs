@@ -1,7 +1,7 @@
 //! Statements that are legal, but probably do not mean what their author thinks.
 
 use super::{Problem, Script, ScriptError, ScriptLine, Statement, quoted};
-use crate::security::wildcards::wildcard_in;
+use crate::security::template::wildcards::wildcard_in;
 
 impl Script {
     /// Refuses a rule whose path looks like a pattern. It would apply only to its literal path, so one that is meant to close a

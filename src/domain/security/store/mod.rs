@@ -13,7 +13,6 @@ mod standing;
 mod subjects;
 mod to_script;
 mod trust;
-mod warnings;
 mod withdrawals;
 
 use imbl::{OrdMap, OrdSet};
@@ -115,6 +114,18 @@ pub(crate) struct Leniency {
     pub(crate) shares_subjects: bool,
     pub(crate) ignores_wildcards: bool,
     pub(crate) maps_chosen_properties: bool,
+}
+
+impl Leniency {
+    /// Of every feature level before the safe defaults.
+    pub(super) const ALL: Self = Self {
+        has_optional_safeguards: true,
+        has_open_templates: true,
+        gives_client_role: true,
+        shares_subjects: true,
+        ignores_wildcards: true,
+        maps_chosen_properties: true,
+    };
 }
 
 /// What a role may do where no path decides.

@@ -1,6 +1,7 @@
 //! Paths with placeholders, by which one rule gives each session another branch.
 
 mod private;
+pub(super) mod wildcards;
 
 use std::fmt;
 

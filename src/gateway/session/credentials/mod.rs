@@ -3,7 +3,6 @@
 mod attempt;
 pub mod authenticate;
 pub(crate) mod barrier;
-pub(crate) mod closed_rules;
 pub(crate) mod control_handler;
 mod denial;
 pub mod external;

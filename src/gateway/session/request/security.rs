@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::certificates::check_authority;
 use crate::context::GatewayContext;
-use crate::session::credentials::closed_rules;
+use crate::diagnosis::closed_rules;
 use crate::session::credentials::external::check_issuer;
 use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
 use crate::session::credentials::secret::{Secret, hexadecimal};

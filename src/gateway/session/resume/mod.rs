@@ -305,7 +305,7 @@ struct Missed {
     /// How often only its membership lists have changed, and its profile before the first of these changes.
     list_changes: u32,
     former_profile: Option<Arc<Profile>>,
-    configuration_events: usize,
+    has_configuration: bool,
     /// How often the permissions of other roles have changed. Its client counts these changes too.
     unrelated_rules: u32,
 }
@@ -313,7 +313,7 @@ struct Missed {
 impl Missed {
     fn record(&mut self, event: &Event, session: SessionId, store: &SecurityStore) {
         match &event.effect {
-            Effect::Configuration => self.configuration_events += 1,
+            Effect::Configuration => self.has_configuration = true,
             Effect::Session(changed) if changed.session == session => {
                 let SessionChange::Changed { before } = &changed.change else { return };
                 if self.rights_changed || is_same_identity(before, &changed.profile) {
@@ -384,7 +384,7 @@ async fn selections_changed(
         tokio::task::yield_now().await;
     }
     let store = rules.store().clone();
-    if let events @ 1.. = missed.configuration_events {
+    if missed.has_configuration {
         let (shared, trees, profile) = (Arc::clone(context), trees.clone(), profile.clone());
         let changes_tree = move |before: &SecurityStore, after: &SecurityStore| {
             let tree_by = |store| profile.as_ref().map(|it| trees.of_profile(session, it, store));
@@ -392,7 +392,7 @@ async fn selections_changed(
         };
         let count = move || {
             let past_rules = &shared.credentials.past_rules;
-            past_rules.unrelated_changes(&rules, position.index, events, &roles, changes_tree)
+            past_rules.unrelated_changes(&rules, position.index, &roles, changes_tree)
         };
         match context.supervisor.blocking("past rules", count).await.ok().flatten() {
             Some(count) => missed.unrelated_rules = count,

@@ -95,17 +95,17 @@ impl PastRules {
     }
 
     /// Counts the changes of permissions after a command. It returns `None` if one of them concerns the roles or `changes_tree`,
-    /// or if they do not explain all `configuration_events` since then. It parses scripts, so it must not run on a worker.
+    /// or if they cannot all be undone. It parses scripts, so it must not run on a worker.
     pub(super) fn unrelated_changes(
         &self,
         rules: &VersionedStore,
         after: Index,
-        configuration_events: usize,
         roles: &[String],
         changes_tree: impl Fn(&SecurityStore, &SecurityStore) -> bool,
     ) -> Option<u32> {
         let missed: Vec<_> = rules.revisions().rev().take_while(|it| it.at > after).collect();
-        if missed.len() != configuration_events || missed.len() > CHANGES_MAX {
+        let is_complete = missed.is_empty() || Self::next_revision(rules, after).is_some();
+        if !is_complete {
             return None;
         }
         let mut known = self.0.lock();

@@ -305,7 +305,7 @@ async fn permissions_by_path_hold_for_topics_outside_of_replication() {
         set "WRITER" default path permissions [select_topic read_topic update_topic modify_topic]
         isolate path "weather/private"
         set "WRITER" path "weather/closed" permissions []
-        add principal "ann" "her password" ["WRITER"]
+        add principal "ann" "her password" ["CLIENT" "WRITER"]
     "#;
     soon(admin.change_security(rules, ScriptOptions::default())).await.unwrap();
     let ann = gateways.client_with(&["n1"], |config| config.password("ann", "her password"));
@@ -341,7 +341,7 @@ async fn owners_remove_their_topics_from_either_log() {
     cluster.start_all().await;
     let gateways = Gateways::open(&cluster);
     let admin = gateways.client(&["n1"]).await;
-    let rules = "add principal \"ann\" \"her password\"";
+    let rules = "add principal \"ann\" \"her password\" [\"CLIENT\"]";
     soon(admin.change_security(rules, ScriptOptions::default())).await.unwrap();
     let ann = gateways.client_with(&["n1"], |config| config.password("ann", "her password"));
     let ann = ann.await.unwrap();

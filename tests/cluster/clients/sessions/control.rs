@@ -140,7 +140,7 @@ async fn a_session_has_the_rights_of_its_present_roles() {
         }
     };
     soon(allowed).await;
-    assert_eq!(soon(client.session_info()).await.unwrap().roles, ["CLIENT", "TOPIC_CONTROL"]);
+    assert_eq!(soon(client.session_info()).await.unwrap().roles, ["TOPIC_CONTROL"]);
 
     // What is not legal is refused with its reason, and nothing is changed.
     let fixed = SessionChange { remove: vec!["$Principal".to_owned()], ..SessionChange::default() };

@@ -81,7 +81,7 @@ async fn a_retained_message_is_not_resent_without_the_permission_to_read_it() {
     let (address, admin) = (serve_mqtt(&node).await, node.client().await);
     let apply =
         async |script| soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
-    apply("add principal \"ann\" \"pw\" []").await;
+    apply("add principal \"ann\" \"pw\" [\"CLIENT\"]").await;
     let mut sender = Device::connect(address, FIVE).await;
     for name in ["a/closed", "a/open"] {
         sender.publish(name, "1", true).await;

@@ -138,7 +138,7 @@ async fn a_session_that_continues_has_the_permissions_of_now() {
     let (address, admin) = (serve_mqtt(&node).await, node.client().await);
     let apply =
         async |script| soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
-    apply("add principal \"ann\" \"pw\" []").await;
+    apply("add principal \"ann\" \"pw\" [\"CLIENT\"]").await;
     let ann = Login { user: "ann", password: "pw", ..LASTING };
     let mut device = Device::connect(address, ann).await;
     device.subscribe("#", 1, &[]).await;

@@ -56,7 +56,7 @@ async fn the_state_of_a_bridge_is_published_if_it_may_write_there_and_dropped_ot
     const STATE: &str = "$SYS/broker/connection/site/state";
     let node = Node::start().await;
     let (address, admin) = (serve_mqtt(&node).await, node.client().await);
-    let script = r#"add principal "reader" "secret""#;
+    let script = r#"add principal "reader" "secret" ["CLIENT"]"#;
     soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
     let mut watcher = Device::connect(address, FIVE).await;
     assert_eq!(watcher.subscribe("$SYS/broker/connection/+/state", 0, &[]).await, 0);

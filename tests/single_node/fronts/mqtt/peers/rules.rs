@@ -15,7 +15,7 @@ async fn apply(node: &Node, script: &str) {
 async fn two_principals_with_one_client_identifier_have_separate_sessions() {
     let node = Node::start().await;
     let address = serve_mqtt(&node).await;
-    apply(&node, r#"add principal "guest" "secret""#).await;
+    apply(&node, r#"add principal "guest" "secret" ["CLIENT"]"#).await;
     let login = |user| Login { user, client_id: "pump", is_clean: false, ..THREE };
     for user in ["guest", "admin"] {
         let mut device = Device::connect(address, login(user)).await;
@@ -56,7 +56,7 @@ async fn a_path_with_a_wildcard_is_refused_and_a_page_gets_warnings_only_on_requ
 async fn a_reserved_group_has_only_members_with_its_roles() {
     let node = Node::start().await;
     let address = serve_mqtt(&node).await;
-    apply(&node, "add principal \"guest\" \"secret\"\nadd principal \"worker\" \"secret\" [\"W\"]")
+    apply(&node, "add principal \"guest\" \"secret\" [\"CLIENT\"]\nadd principal \"worker\" \"secret\" [\"CLIENT\" \"W\"]")
         .await;
     let mut sender = Device::connect(address, FIVE).await;
     let mut guest = Device::connect(address, Login { user: "guest", ..FIVE }).await;

@@ -5,19 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::permission::{PathPermission, PathPermissions};
-use super::store::SecurityStore;
+use crate::security::permission::{PathPermission, PathPermissions};
+use crate::security::store::SecurityStore;
 
 /// What the paths that match a pattern may permit at most.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct WildcardRule {
-    pub(super) pattern: String,
+pub(crate) struct WildcardRule {
+    pub(crate) pattern: String,
     permissions: PathPermissions,
 }
 
 impl SecurityStore {
     /// The rules with wildcards that concern these roles. `roles` includes the roles that they include.
-    pub(super) fn wildcard_rules(&self, roles: &BTreeSet<&str>) -> Vec<WildcardRule> {
+    pub(crate) fn wildcard_rules(&self, roles: &BTreeSet<&str>) -> Vec<WildcardRule> {
         if self.leniency.ignores_wildcards {
             return Vec::new();
         }
@@ -37,7 +37,7 @@ impl SecurityStore {
 
 impl WildcardRule {
     /// Whether it takes away a permission that an assignment at `place` gives at a path. The nearer rule decides, as always.
-    pub(super) fn denies(&self, permission: PathPermission, path: &str, place: &str) -> bool {
+    pub(crate) fn denies(&self, permission: PathPermission, path: &str, place: &str) -> bool {
         let length = segments(&self.pattern).count();
         let shortest = length - usize::from(segments(&self.pattern).last() == Some("#"));
         self.may_deny_in(permission, path)
@@ -46,14 +46,14 @@ impl WildcardRule {
     }
 
     /// Whether it may take away a permission at some path of a branch.
-    pub(super) fn may_deny_in(&self, permission: PathPermission, branch: &str) -> bool {
+    pub(crate) fn may_deny_in(&self, permission: PathPermission, branch: &str) -> bool {
         !self.permissions.has(permission)
             && segments(&self.pattern).zip(segments(branch)).all(|(own, it)| matches(own, it))
     }
 }
 
 /// What other brokers, or a template, would take for a wildcard or a placeholder.
-pub(super) fn wildcard_in(segment: &str) -> Option<&'static str> {
+pub(crate) fn wildcard_in(segment: &str) -> Option<&'static str> {
     let whole =
         ["#", "+", "{$Principal}", "{$Subject}"].into_iter().find(|wildcard| segment == *wildcard);
     whole.or_else(|| ["*", "%u", "%c"].into_iter().find(|wildcard| segment.contains(*wildcard)))
