@@ -56,11 +56,9 @@ impl Fixture {
         Self::empty_at(FeatureLevel::NEWEST)
     }
 
-    /// As [`Self::new`], in a cluster that has risen from the oldest feature level to this one. The rise to the safe defaults
-    /// would change the rules, so such a cluster begins with them.
+    /// As [`Self::new`], in a cluster that has risen from the oldest feature level to this one.
     pub(crate) fn of_level(level: FeatureLevel) -> Self {
-        let first = if level < FeatureLevel::SAFE_DEFAULTS { FeatureLevel::OLDEST } else { level };
-        Self::empty_at(first).with_sessions().with_member(level)
+        Self::empty_at(FeatureLevel::OLDEST).with_sessions().with_member(level)
     }
 
     pub(crate) fn empty_at(level: FeatureLevel) -> Self {

@@ -25,8 +25,11 @@ pub(crate) fn adopt_safe_defaults(
     effects: &mut Effects<'_>,
 ) {
     let before = configuration.security().store().clone();
-    // A new cluster begins with the safe defaults.
-    if !before.is_lenient() {
+    // A new cluster begins with the safe defaults, and rules that nobody has set need no revision.
+    if !before.is_lenient()
+        || configuration.security().version() == 0 && before.principals_len() == 0
+    {
+        configuration.restore_feature_level(configuration.feature_level());
         return;
     }
     keep_assigned_properties(sessions, configuration);

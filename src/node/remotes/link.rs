@@ -464,7 +464,7 @@ impl RemoteLink {
             }
             for answer in &proposed {
                 if let Ok((Outcome::Rejected(reason), _)) = answer
-                    && *reason != Rejection::RemoteMoved
+                    && ![Rejection::RemoteMoved, Rejection::Overloaded].contains(reason)
                 {
                     return Err(match reason {
                         Rejection::StateLimit => Trouble::NoRoom,

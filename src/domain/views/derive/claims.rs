@@ -273,10 +273,10 @@ impl Derivation<'_, '_> {
         if is_kept(&topic, transient) {
             note(&mut self.open, self.views, &topic, Occasion::VALUE);
         }
-        let (index, rules) = (self.context.index, self.context.rules);
-        if is_queued(self.views, &topic, transient, rules) {
+        let (index, context) = (self.context.index, self.context);
+        if is_queued(self.views, &topic, transient, context) {
             let passed = || PassedValue::new(index, value.clone(), headers.clone(), transient);
-            self.views.pass_on(&topic, turn, rules, passed);
+            self.views.pass_on(&topic, turn, context, passed);
         }
         self.effects.push(Effect::Value { topic, value, headers, transient, dealt: None });
     }

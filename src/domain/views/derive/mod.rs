@@ -21,7 +21,6 @@ use super::timing::Reading;
 use crate::context::{Context, Effects};
 use crate::effect::Effect;
 use crate::id::TopicId;
-use crate::legacy::Rules;
 use crate::limits::{VIEW_CHAIN_MAX, VIEW_COMPARISON_WORK_MAX, VIEW_WORK_MAX};
 use crate::security::permission::PathPermission;
 use crate::security::revisions::VersionedStore;
@@ -173,7 +172,7 @@ fn value_of(topic: &Topic) -> SourceValue<'_> {
 impl Derivation<'_, '_> {
     /// Collects the changes that the command itself has made.
     fn take_in(&mut self) {
-        let (index, rules, mut free) = (self.context.index, self.context.rules, Vec::new());
+        let (index, context, mut free) = (self.context.index, self.context, Vec::new());
         for event in self.effects.own() {
             match &event.effect {
                 Effect::TopicAdded(info) => note(&mut self.open, self.views, info, Occasion::NEW),
@@ -188,10 +187,10 @@ impl Derivation<'_, '_> {
                     if is_kept(topic, *transient) {
                         note(&mut self.open, self.views, topic, Occasion::VALUE);
                     }
-                    if is_queued(self.views, topic, *transient, rules) {
+                    if is_queued(self.views, topic, *transient, context) {
                         let (headers, transient) = (headers.clone(), *transient);
                         let value = || PassedValue::new(index, value.clone(), headers, transient);
-                        self.views.pass_on(topic, None, rules, value);
+                        self.views.pass_on(topic, None, context, value);
                     }
                 }
                 _ => {}
@@ -321,8 +320,9 @@ fn is_kept(topic: &TopicInfo, transient: bool) -> bool {
 }
 
 /// Whether a published value reaches the views through the queue. A stored value must not overtake the values of its topic.
-fn is_queued(views: &ViewTable, topic: &TopicInfo, transient: bool, rules: &Rules) -> bool {
-    !is_kept(topic, transient) || views.has_queued(&topic.path) && rules.views_keep_order_of_values
+fn is_queued(views: &ViewTable, topic: &TopicInfo, transient: bool, context: &Context) -> bool {
+    !is_kept(topic, transient)
+        || views.has_queued(&topic.path) && context.rules.views_keep_order_of_values
 }
 
 /// Adds a changed topic to those that are to be passed to the views, if one selects it: most reference topics would only

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ViewTable;
+use crate::context::Context;
 use crate::effect::{Effect, Event};
 use crate::hash::{ItemKind, digest, item};
 use crate::id::Index;
-use crate::legacy::Rules;
 use crate::topic::headers::Headers;
 use crate::topic::info::TopicInfo;
 use crate::topic::path::TopicPath;
@@ -108,14 +108,14 @@ impl ViewTable {
         &mut self,
         topic: &TopicInfo,
         number: Option<u64>,
-        rules: &Rules,
+        context: &Context,
         value: impl FnOnce() -> PassedValue,
     ) {
         if self.selectors.comparisons(&topic.path) == 0 {
             return;
         }
         let overtakes = |number: &u64| {
-            rules.views_keep_order_of_values
+            context.rules.views_keep_order_of_values
                 && self.passing_topics.get(&topic.path).is_some_and(|it| it.newest >= *number)
         };
         let number = number.filter(|number| !overtakes(number)).unwrap_or_else(|| {
@@ -124,7 +124,7 @@ impl ViewTable {
         });
         let turn = Turn { number, depth: Reverse(topic.derivation), topic: topic.path.clone() };
         let passing = Passing { next: 0, value: Arc::new(value()) };
-        while !rules.full_view_queue_refuses
+        while !context.rules.full_view_queue_refuses
             && self.passing_bytes + passing.bytes(&turn) > self.limits.waiting_bytes
             && let Some(oldest) = self.passing.get_min().map(|(turn, _)| turn.clone())
         {
