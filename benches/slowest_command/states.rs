@@ -20,6 +20,7 @@ use super::domain::machine::{Applied, Machine};
 use super::domain::node::feature_level::FeatureLevel;
 use super::domain::outcome::Outcome;
 use super::domain::session::messaging::SubscriptionOptions;
+use super::domain::session::profile::granted;
 use super::domain::topic::specification::{Specification, TopicType};
 use super::domain::topic::value::TypedValue;
 
@@ -290,7 +291,7 @@ impl State {
     }
 
     pub(crate) fn open(&mut self, session: SessionId, principal: &str, property: String) {
-        let properties = [("key".to_owned(), property)].into();
+        let properties = granted([("key".to_owned(), property)].into());
         let opening = OpenSession { properties, ..self.opening(session, principal) };
         self.must(SessionId::CLUSTER, Command::OpenSession(opening));
     }

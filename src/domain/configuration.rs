@@ -221,8 +221,8 @@ impl Configuration {
         &mut self.trees
     }
 
-    /// Suspends the branch mappings whose authors may not expose their targets, and resumes the others. Returns an effect for each.
-    pub(crate) fn review_mappings(&mut self) -> Vec<Effect> {
+    /// Suspends the branch mappings whose authors may not expose their targets, and resumes the others.
+    pub(crate) fn review_mappings(&mut self) -> Option<Effect> {
         self.trees.review(&self.security)
     }
 

@@ -39,7 +39,12 @@ pub(super) async fn revoke(client: &Client, principal: &str, remove: bool) -> an
     };
     let closed = client.control_sessions(&sessions, &SessionControl::Close).await?;
     let ended = closed + before.saturating_sub(sessions.len()) as u64;
-    if changed.is_err() && ended > 0 && is_absent(client, principal).await {
+    if changed.is_err() && is_absent(client, principal).await {
+        anyhow::ensure!(ended > 0, "there is no principal {name}, and no session has that name");
+        anyhow::ensure!(
+            !remove,
+            "{ended} sessions of {name} ended, but the name cannot be blocked; let the authentication handler deny it"
+        );
         return Ok(ended);
     }
     let context = || format!("{ended} sessions of {name} ended, and the rules are unchanged");

@@ -1,12 +1,13 @@
 //! Keeps the roles of views, removal policies and branch mappings in step with those of the principals that have made them.
 //!
 //! All three record the roles of their author's session. A record without roles stays so, and a later principal of the same
-//! name therefore inherits nothing.
+//! name therefore inherits nothing. An author that still exists has [`NO_ROLE`] instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configuration::Configuration;
 use crate::effect::Effect;
+use crate::id::Index;
 use crate::limits::ROLES_MAX;
 use crate::security::audit::AuditAct;
 use crate::security::rights::KnownRights;
@@ -14,6 +15,9 @@ use crate::security::store::{ADMINISTRATOR, RoleChanges, SecurityStore};
 use crate::topic::tree::TopicTree;
 use crate::trees::{BranchMapping, MappingAuthor};
 use crate::views::ViewTable;
+
+/// The role of an author that has lost all others, and can get roles again.
+const NO_ROLE: &str = "(none)";
 
 /// The parts of the state that act for principals.
 pub(crate) struct Authors<'a> {
@@ -23,52 +27,80 @@ pub(crate) struct Authors<'a> {
 }
 
 impl Authors<'_> {
-    /// Gives the authors the changes of roles since an earlier version of the rules, as their sessions get them.
-    pub(crate) fn follow(&mut self, before: &SecurityStore) -> Vec<Effect> {
+    /// Gives the authors the changes of roles since an earlier version of the rules, as their sessions get them. `removed` names
+    /// the principals that were removed meanwhile, even if they exist again.
+    pub(crate) fn follow(
+        &mut self,
+        before: &SecurityStore,
+        removed: &BTreeSet<String>,
+    ) -> Option<Effect> {
         let now = self.configuration.security().store().clone();
         let changes = RoleChanges::between(before, &now);
-        if changes.is_empty() && now.permits_as(before) {
-            return Vec::new();
+        if changes.is_empty() && removed.is_empty() {
+            let is_same = now.permits_as(before);
+            return if is_same { None } else { self.configuration.review_mappings() };
         }
         self.change_roles(|principal, recorded| {
-            if now.has_removed(before, principal) {
+            let backend = principal.split_once(':').filter(|_| before.is_ticket_user(principal));
+            if now.has_removed(before, principal)
+                || removed.contains(backend.map_or(principal, |it| it.0))
+            {
                 return Vec::new();
             }
-            let change = changes.of(principal).unwrap_or_default();
+            let Some(change) = changes.of(principal) else { return recorded.to_vec() };
             let may_gain = before.knows(principal) && change.benefits(recorded);
-            let kept = recorded.iter().filter(|role| !change.lost.contains(*role));
-            let roles: BTreeSet<&String> =
-                kept.chain(change.got.iter().filter(|_| may_gain)).collect();
-            roles.into_iter().take(ROLES_MAX).cloned().collect()
+            // An author that gains nothing keeps a role that one of its principal's new roles includes.
+            let present = now.common_roles_of(principal);
+            let included = if may_gain { BTreeSet::new() } else { now.closure(&present) };
+            let is_kept =
+                |role: &&String| !change.lost.contains(*role) || included.contains(role.as_str());
+            living(recorded.iter().filter(is_kept).chain(change.got.iter().filter(|_| may_gain)))
         })
     }
 
     /// Takes all roles from what a blocked principal has made.
-    pub(crate) fn dismiss(&mut self, blocked: &str) -> Vec<Effect> {
+    pub(crate) fn dismiss(&mut self, blocked: &str) -> Option<Effect> {
         self.change_roles(
             |principal, recorded| if principal == blocked { Vec::new() } else { recorded.to_vec() },
         )
     }
 
     /// Makes up for the changes that earlier feature levels have not passed on.
-    pub(crate) fn renew(&mut self) -> Vec<Effect> {
+    pub(crate) fn renew(&mut self) -> Option<Effect> {
         let configuration = self.configuration.clone();
         self.configuration.trees_mut().change_authors(|it| Some(former_author(it, &configuration)));
-        let store = configuration.security().store();
+        let (security, store) = (configuration.security(), configuration.security().store());
+        let mut first_puts: BTreeMap<String, Index> = BTreeMap::new();
+        for view in self.views.iter().map(|view| view.definition()) {
+            let first = first_puts.entry(view.principal.clone()).or_insert(view.put);
+            *first = view.put.min(*first);
+        }
+        first_puts.retain(|principal, put| security.is_same_principal_since(*put, principal));
+        self.views.change_roles(security, |principal, recorded| {
+            let present =
+                first_puts.contains_key(principal).then(|| living(&store.roles_of(principal)));
+            present.filter(|present| present != recorded)
+        });
         self.change_roles(|principal, recorded| {
             // The user of a handler looks like a removed principal.
             let is_blocked =
                 configuration.logins().revocation(principal).is_some_and(|it| it.is_blocked);
-            let present =
-                store.possible_roles_of(principal).filter(|_| !is_blocked).unwrap_or_default();
+            let Some(present) = store.possible_roles_of(principal).filter(|_| !is_blocked) else {
+                return Vec::new();
+            };
             // The author may have been a handler's user or an earlier principal of this name, so it gains nothing.
             let present = store.closure(&present);
-            recorded.iter().filter(|role| present.contains(role.as_str())).cloned().collect()
+            let kept: Vec<String> =
+                recorded.iter().filter(|role| present.contains(role.as_str())).cloned().collect();
+            if first_puts.contains_key(principal) { living(&kept) } else { kept }
         })
     }
 
-    /// `roles_of` gets an author's principal and recorded roles, and returns its new roles. The effects are those of mappings.
-    fn change_roles(&mut self, roles_of: impl Fn(&str, &[String]) -> Vec<String>) -> Vec<Effect> {
+    /// `roles_of` gets an author's principal and recorded roles, and returns its new roles. The effect is that of the mappings.
+    fn change_roles(
+        &mut self,
+        roles_of: impl Fn(&str, &[String]) -> Vec<String>,
+    ) -> Option<Effect> {
         let changed = |principal: &str, recorded: &[String]| {
             let roles = (!recorded.is_empty()).then(|| roles_of(principal, recorded));
             roles.filter(|roles| roles != recorded)
@@ -86,13 +118,28 @@ impl Authors<'_> {
     }
 }
 
+/// The recorded roles of an author that still exists.
+fn living<'a>(roles: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+    let roles: BTreeSet<&String> = roles.into_iter().filter(|role| *role != NO_ROLE).collect();
+    match roles.is_empty() {
+        true => vec![NO_ROLE.to_owned()],
+        false => roles.into_iter().take(ROLES_MAX).cloned().collect(),
+    }
+}
+
 /// The author of a mapping from before feature level 9. If the audit trail no longer names it, a stored principal that could
 /// put the mapping takes its place.
 fn former_author(mapping: &BranchMapping, configuration: &Configuration) -> MappingAuthor {
     let security = configuration.security();
     let author = |principal: &str| MappingAuthor {
         principal: principal.to_owned(),
-        roles: security.store().assumed_roles_of(principal).unwrap_or_default(),
+        roles: security
+            .store()
+            .possible_roles_of(principal)
+            .into_iter()
+            .flatten()
+            .take(ROLES_MAX)
+            .collect(),
         is_suspended: false,
     };
     let text = format!("put {}", mapping.branch());

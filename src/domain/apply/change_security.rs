@@ -190,8 +190,13 @@ impl ChangeSecurity {
             );
         }
         if context.rules.authors_have_present_roles {
-            let changes = Authors { topics, views, configuration }.follow(before.store());
-            changes.into_iter().for_each(|effect| effects.push(effect));
+            let newest = now.revisions().next_back().filter(|_| outcome == Outcome::Done);
+            let removed = newest.map(|it| removed_by(&it.script)).unwrap_or_default();
+            if let Some(effect) =
+                (Authors { topics, views, configuration }).follow(before.store(), &removed)
+            {
+                effects.push(effect);
+            }
         }
         let has_roles = follow_roles(before.store(), now.store(), sessions, effects);
         if has_roles || before.rights_version() != now.rights_version() {

@@ -142,6 +142,14 @@ impl RevokeLogins {
         changed.map(drop).map_err(|_| Rejection::PermissionDenied)
     }
 
+    /// A handler may know any name that the rules do not have.
+    fn blocks_user_of_handler(&self, store: &SecurityStore, context: &Context) -> bool {
+        self.change == RevocationChange::Block
+            && context.rules.withdrawals_end_sessions
+            && store.has_control_handlers()
+            && !(self.principal.is_empty() || store.knows(&self.principal))
+    }
+
     pub(crate) fn apply(&self, configuration: &mut Configuration, context: &Context) -> Decision {
         if self.principal.len() > PRINCIPAL_BYTES_MAX || self.by.len() > PRINCIPAL_BYTES_MAX {
             return Err(Rejection::TooMany);
@@ -163,6 +171,7 @@ impl RevokeLogins {
                     self.check_lock(store)?;
                 } else if store.split_external(&self.principal).is_none()
                     && !store.is_ticket_user(&self.principal)
+                    && !self.blocks_user_of_handler(store, context)
                 {
                     return Err(Rejection::NoSuchIssuer);
                 }

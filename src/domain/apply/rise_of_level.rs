@@ -38,8 +38,9 @@ pub(crate) fn adopt_safe_defaults(
     let is_removed = |session: &&Session| session.properties().contains_key(PRINCIPAL_REMOVED);
     end_all(sessions.iter().filter(is_removed).map(Session::id).collect(), sessions, effects);
     follow_roles(&before, configuration.security().store(), sessions, effects);
-    let suspensions = Authors { topics, views, configuration }.renew();
-    suspensions.into_iter().for_each(|effect| effects.push(effect));
+    if let Some(effect) = (Authors { topics, views, configuration }).renew() {
+        effects.push(effect);
+    }
     withdraw(&all_concerned(sessions), topics, sessions, configuration, effects);
 }
 

@@ -156,7 +156,7 @@ pub struct Rules {
     pub authors_have_present_roles: bool,
     /// Equal and transient values restart the timer of `no updates`. Earlier only a new stored value does.
     pub every_write_restarts_timer: bool,
-    /// Default path permissions stop at the prefix of a template, except for administrators. Earlier they reach its branches.
+    /// Permissions from above stop at the prefix of a template, except for administrators. Earlier they reach its branches.
     pub templates_are_private: bool,
     /// Removing or revoking a stored principal refuses its earlier certificates and tickets. Earlier they log in again.
     pub certificates_end_with_principal: bool,

@@ -1,17 +1,19 @@
 //! What the rise to the newest feature level will take away, and the stored rules that fail closed after it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice::from_ref;
 
 use super::Machine;
 use crate::apply::authors::Authors;
 use crate::id::Index;
 use crate::security::authorizer::authorize_lock;
 use crate::security::identity::Identity;
-use crate::security::permission::{PathPermission, Safeguards};
+use crate::security::permission::{PathPermission, PathPermissions, Safeguards};
 use crate::security::rights::{KnownRights, Rights};
-use crate::security::script::{Script, quoted};
-use crate::security::store::{ROLE_CLIENT, SYSTEM_HANDLER, SecurityStore};
+use crate::security::script::{Script, Statement, quoted};
+use crate::security::store::{ROLE_ADMINISTRATOR, ROLE_CLIENT, SYSTEM_HANDLER, SecurityStore};
 use crate::session::locks::WRITER;
+use crate::topic::path::TopicPath;
 use crate::trees::can_be_chosen;
 
 /// The changes of each kind that are listed.
@@ -39,7 +41,7 @@ impl Machine {
         Authors { topics, views, configuration }.renew();
         let changes = [
             self.losses_of_client_role(),
-            risen.private_templates(),
+            self.private_templates(&risen),
             risen.rules_that_fail_closed(),
             risen.chosen_properties(),
             self.losses_of_views(&risen),
@@ -97,8 +99,9 @@ impl Machine {
         let handlers = store.handlers().into_iter().filter(|it| *it != SYSTEM_HANDLER);
         let handlers = handlers.map(|handler| {
             let text = format!(
-                "The users of the authentication handler {} will lose the role CLIENT. Let the handler give each user its \
-                 roles, or apply after the rise: set roles for named sessions [\"CLIENT\"]",
+                "The users of the authentication handler {} will lose the role CLIENT, which reads all topics. Let the handler give \
+                 each user the roles that it needs. To give CLIENT to all of them again, apply after the rise: set roles for \
+                 named sessions [\"CLIENT\"]",
                 quoted(handler)
             );
             change("handler_users_lose_client", handler, text)
@@ -118,16 +121,40 @@ impl Machine {
         handlers.chain(principals).collect()
     }
 
-    fn private_templates(&self) -> Vec<ComingChange> {
-        let private = |prefix| {
-            let path = quoted(prefix);
+    fn private_templates(&self, risen: &Self) -> Vec<ComingChange> {
+        let (now, then) = (self.store(), risen.store());
+        let held: BTreeSet<String> =
+            now.principals().flat_map(|(name, _)| now.roles_of(name)).collect();
+        // An assignment for a role that it includes would replace the administrator's default permissions.
+        let others = held.into_iter().filter(|role| role != ROLE_ADMINISTRATOR).take(LISTED_MAX);
+        let roles = std::iter::once(ROLE_ADMINISTRATOR.to_owned()).chain(others);
+        let roles: Vec<_> =
+            roles.map(|role| ([now, then].map(|it| it.rights(from_ref(&role))), role)).collect();
+        let private = |prefix: &str| {
+            let at = |rights: &Rights| -> PathPermissions {
+                PathPermission::ALL.iter().copied().filter(|it| rights.may(*it, prefix)).collect()
+            };
+            let path = TopicPath::parse(prefix).ok()?;
+            let losing = roles
+                .iter()
+                .filter(|([now, then], role)| role == ROLE_ADMINISTRATOR || at(now) != at(then));
+            let rule = |([now, _], role): &([Rights; 2], String)| {
+                Statement::PathPermissions {
+                    role: role.clone(),
+                    path: path.clone(),
+                    permissions: at(now),
+                }
+                .to_string()
+            };
             let text = format!(
-                "Default path permissions will stop at {path}. For each role that needs all its branches, apply: \
-                 set \"ROLE\" path {path} permissions [SELECT_TOPIC READ_TOPIC]"
+                "Default path permissions and assignments from above will stop at {}. If a role needs all its branches, \
+                 apply the first of these statements together with the role's own: {}",
+                quoted(prefix),
+                losing.map(rule).collect::<Vec<_>>().join("; ")
             );
-            change("template_becomes_private", prefix, text)
+            Some(change("template_becomes_private", prefix, text))
         };
-        self.store().closed_prefixes(&BTreeSet::new()).into_iter().map(private).collect()
+        then.open_prefixes().into_iter().filter_map(private).collect()
     }
 
     fn chosen_properties(&self) -> Vec<ComingChange> {
@@ -161,20 +188,20 @@ impl Machine {
         let losses = self.views.iter().filter_map(|view| {
             let (before, after) = (view.definition(), risen.views.named(&view.definition().name)?.definition());
             let (name, author) = (quoted(&before.name), quoted(&before.principal));
-            if before.roles != after.roles {
+            if before.roles.iter().any(|role| !after.roles.contains(role)) {
                 let text = format!(
                     "The view {name} will lose roles that the rules do not give to {author}. Put it again as a stored \
                      principal that has them."
                 );
                 return Some(change("view_loses_roles", &before.name, text));
             }
-            let rights = [self, risen].map(|it| it.store().rights_of(Identity::named(&before.principal, &before.roles)));
+            let rights = [(self, before), (risen, after)].map(|(machine, view)| machine.store().rights_of(Identity::named(&view.principal, &view.roles)));
             let sources = before.specification.selector().prefixes().map(|it| (PathPermission::ReadTopic, it));
             let target = before.specification.literal_start().unwrap_or_default();
             let (_, branch) = lost_in(&rights, sources.chain([(PathPermission::ModifyTopic, target)]))?;
             let text = format!(
-                "The view {name} may lose topics, because {author} will lose permissions at or below {}. Assign them to \
-                 one of its roles.",
+                "The view {name} may lose topics, because the permissions of {author} will change at or below {}. If it \
+                 needs them, assign them there, and put the view again.",
                 quoted(&branch)
             );
             Some(change("view_loses_topics", &before.name, text))
@@ -227,12 +254,14 @@ fn change(kind: &'static str, subject: &str, text: String) -> ComingChange {
     ComingChange { kind, subject: subject.to_owned(), text }
 }
 
-/// The first permission and branch in which two rights differ.
+/// The first permission and branch in which the later rights may give less.
 fn lost_in(
     [before, after]: &[Rights; 2],
     mut needs: impl Iterator<Item = (PathPermission, String)>,
 ) -> Option<(PathPermission, String)> {
-    needs.find(|(permission, branch)| !before.agrees_in(after, *permission, branch))
+    needs.find(|(permission, branch)| {
+        !after.may_in_branch(*permission, branch) && !before.agrees_in(after, *permission, branch)
+    })
 }
 
 fn limited(mut changes: Vec<ComingChange>) -> Vec<ComingChange> {

@@ -129,7 +129,7 @@ impl Machine {
             self.configuration.restore_security(security);
             if self.configuration.rules().authors_have_present_roles {
                 let Self { topics, views, configuration, .. } = self;
-                Authors { topics, views, configuration }.follow(former.store());
+                Authors { topics, views, configuration }.follow(former.store(), &BTreeSet::new());
             }
         }
         kept

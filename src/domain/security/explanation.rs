@@ -28,7 +28,7 @@ pub enum Rule {
     },
     /// The path or an ancestor is isolated, and nothing is assigned up to there.
     Isolated(String),
-    /// The path or an ancestor is the prefix of a template, and the roles have no assignment that covers it.
+    /// The path or an ancestor is the prefix of a template, and the roles have no assignment there.
     Private(String),
     /// A stored rule with this wildcard pattern takes the permission away.
     Wildcard(String),
@@ -225,7 +225,7 @@ impl fmt::Display for Rule {
             Self::Private(path) => {
                 write!(
                     to,
-                    "{path} is the prefix of a template: default path permissions do not count there, and the roles have no assignment"
+                    "{path} is the prefix of a template: permissions from above do not count there, and the roles have no assignment"
                 )
             }
             Self::Wildcard(pattern) => {

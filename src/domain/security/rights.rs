@@ -2,8 +2,8 @@
 //!
 //! A permission on a path is decided at the nearest path, from the path itself upwards, at which any of the roles
 //! has an assignment: what the roles are assigned there, taken together, is all they may do. A path that is isolated
-//! ends the search with nothing. Where no path decides, the default path permissions of all roles hold, except
-//! at and below the prefix of a template.
+//! ends the search with nothing. So does the prefix of a template, except for administrators. Where no path decides, the
+//! default path permissions of all roles hold.
 //!
 //! A template is an assignment at the path that the client's identity fills in. If it cannot be filled, it is an empty
 //! assignment at its literal prefix.
@@ -125,7 +125,11 @@ impl Rights {
                 .take_while(|path| is_below(path, branch))
                 .chain(rights.assigned_below(branch).map(|it| it.0))
         });
-        self.shared.wildcards == other.shared.wildcards
+        let wildcards = |rights: &Self| {
+            let rules = rights.shared.wildcards.iter();
+            rules.filter(|rule| rule.may_deny_in(permission, branch)).cloned().collect::<Vec<_>>()
+        };
+        wildcards(self) == wildcards(other)
             && places
                 .chain([branch])
                 .all(|path| self.may(permission, path) == other.may(permission, path))
@@ -348,10 +352,7 @@ impl SecurityStore {
             rights.limits = rights.limits.and(role.limits);
             rights.default = rights.default.and(role.paths.unwrap_or_default());
         }
-        // Roles without default permissions keep equal rights, so that their absent clients resume without a reset.
-        if rights.default != PathPermissions::default() {
-            rights.isolated.extend(self.closed_prefixes(&roles).into_iter().map(str::to_owned));
-        }
+        rights.isolated.extend(self.closed_prefixes(&roles).into_iter().map(str::to_owned));
         for (path, assigned) in self.paths() {
             let own = assigned.iter().filter(|(role, _)| roles.contains(role.as_str()));
             if let Some(together) = own.map(|(_, set)| *set).reduce(PathPermissions::and) {

@@ -1,5 +1,6 @@
 //! One branch mapping: which topics sessions see at a branch and below.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ use crate::work::Work;
 const ROW_BYTES: usize = 256;
 /// Work of filling one segment of a template.
 const SEGMENT_WORK: usize = 500;
+/// The target of every row of a suspended mapping. It shows neither the row's topics nor those that the row hides.
+const NOWHERE: &str = "$suspended";
 /// The property that depends on the node which serves a session.
 const OF_NODE: &str = "$ServerName";
 
@@ -44,7 +47,7 @@ pub struct MappingAuthor {
     /// Empty is anonymous.
     pub principal: String,
     pub roles: Vec<String>,
-    /// The roles may not expose all targets, so the mapping applies to nobody.
+    /// The roles may not expose all targets, so the sessions that match a row see nothing.
     pub is_suspended: bool,
 }
 
@@ -172,10 +175,26 @@ impl BranchMapping {
         self.author.as_ref()
     }
 
-    /// Whether it applies to nobody, because its author may no longer expose its targets.
+    /// Whether it shows nothing, because its author may no longer expose its targets.
     #[must_use]
     pub fn is_suspended(&self) -> bool {
         self.author.as_ref().is_some_and(|author| author.is_suspended)
+    }
+
+    /// The rows that have the same effect without an author, as the record of past trees needs them.
+    #[must_use]
+    pub fn as_applied(&self) -> Cow<'_, Self> {
+        if !self.is_suspended() {
+            return Cow::Borrowed(self);
+        }
+        let closed = |row: &MappingRow| MappingRow {
+            text: MappingRow::template_filter(&row.text).unwrap_or(&row.text).to_owned(),
+            filter: row.filter.clone(),
+            target: nowhere(),
+            template: None,
+        };
+        let (branch, rows) = (self.branch.clone(), self.rows.iter().map(closed).collect());
+        Cow::Owned(Self { branch, rows, keys: self.keys.clone(), bytes: self.bytes, author: None })
     }
 
     /// The first target that these rights may not expose.
@@ -221,18 +240,19 @@ impl BranchMapping {
         store: &SecurityStore,
         work: &mut Work,
     ) -> Result<Option<TopicPath>, Rejection> {
-        if self.is_suspended() {
-            return Ok(None);
-        }
         let session = &Vouched { session, store };
         for row in &self.rows {
             let segments = row.template.as_ref().map_or(0, |it| it.segments().len());
             if !work.spend(|| row.filter.work(session).saturating_add(segments * SEGMENT_WORK)) {
                 return Err(Rejection::TooExpensive);
             }
-            if row.filter.matches(session)
-                && let Some(target) = row.filled_target(session, store)
-            {
+            if !row.filter.matches(session) {
+                continue;
+            }
+            if self.is_suspended() {
+                return Ok(Some(nowhere()));
+            }
+            if let Some(target) = row.filled_target(session, store) {
                 return Ok(Some(target));
             }
         }
@@ -257,7 +277,7 @@ impl BranchMapping {
             && self.rows.iter().map(texts).eq(other.rows.iter().map(texts))
     }
 
-    /// The item of the state hash for its author, which includes the rows of a suspended mapping.
+    /// The item of the state hash for its author, which includes the real targets of a suspended mapping.
     pub(super) fn author_item(&self) -> Option<u64> {
         let MappingAuthor { principal, roles, is_suspended } = self.author.as_ref()?;
         let texts = std::iter::once(principal).chain(roles);
@@ -277,6 +297,10 @@ impl BranchMapping {
             item(ItemKind::BranchMapping, words)
         })
     }
+}
+
+fn nowhere() -> TopicPath {
+    TopicPath::parse(NOWHERE).expect("the path is legal")
 }
 
 fn parse_template(target: &TopicPath) -> Result<PathTemplate, String> {

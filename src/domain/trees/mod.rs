@@ -52,7 +52,7 @@ pub struct SessionTrees {
     keys: OrdMap<Arc<str>, u32>,
     /// Estimated memory of them.
     bytes: usize,
-    /// Of the mappings that apply.
+    /// Of the rows as they apply.
     sum: ItemSum,
     authors: ItemSum,
 }
@@ -149,23 +149,23 @@ impl SessionTrees {
         }
     }
 
-    /// Suspends the mappings whose authors may not expose their targets, and resumes the others. For sessions, each of these is
-    /// a change of a mapping.
-    pub(crate) fn review(&mut self, security: &VersionedStore) -> Vec<Effect> {
-        let (mut known, mut effects) = (KnownRights::default(), Vec::new());
-        for mapping in self.clone().iter() {
+    /// Suspends the mappings whose authors may not expose their targets, and resumes the others. For sessions, that is one change
+    /// of the mappings.
+    pub(crate) fn review(&mut self, security: &VersionedStore) -> Option<Effect> {
+        let (former, mut known, mut kept) = (self.clone(), KnownRights::default(), 0);
+        for mapping in former.iter() {
             let Some(author) = mapping.author() else { continue };
             let is_suspended =
                 mapping.forbidden_target(&known.of(security, author.identity())).is_some();
             if is_suspended != author.is_suspended {
-                let (former, kept) =
-                    (Arc::new(self.clone()), self.bytes_after_change(mapping.branch()));
-                effects.push(Effect::BranchMappings { former, kept });
+                kept += former.bytes_after_change(mapping.branch());
                 self.set_author(mapping.branch(), MappingAuthor { is_suspended, ..author.clone() });
-                self.version = self.version.wrapping_add(1);
             }
         }
-        effects
+        (kept > 0).then(|| {
+            self.version = self.version.wrapping_add(1);
+            Effect::BranchMappings { former: Arc::new(former), kept }
+        })
     }
 
     fn set_author(&mut self, branch: &TopicPath, author: MappingAuthor) {
@@ -187,11 +187,13 @@ impl SessionTrees {
         mappings.into_iter().all(|mapping| trees.restore(mapping)).then_some(trees)
     }
 
-    /// Undoes the newest change. `former` is the mapping that it has replaced, without rows if there was none.
-    pub fn undo(&mut self, former: BranchMapping) {
-        self.remove(former.branch());
-        if !former.rows().is_empty() {
-            self.insert(former);
+    /// Undoes the newest change. `replaced` has the mappings that it has replaced, without rows where there was none.
+    pub fn undo(&mut self, replaced: Vec<BranchMapping>) {
+        for former in replaced {
+            self.remove(former.branch());
+            if !former.rows().is_empty() {
+                self.insert(former);
+            }
         }
         self.version = self.version.wrapping_sub(1);
     }
@@ -256,9 +258,7 @@ impl SessionTrees {
 
     fn insert(&mut self, mapping: BranchMapping) {
         self.bytes += mapping.bytes();
-        if !mapping.is_suspended() {
-            self.sum.add(mapping.item());
-        }
+        self.sum.add(mapping.as_applied().item());
         if let Some(item) = mapping.author_item() {
             self.authors.add(item);
         }
@@ -272,9 +272,7 @@ impl SessionTrees {
     fn remove(&mut self, branch: &TopicPath) {
         if let Some(mapping) = self.mappings.remove(branch) {
             self.bytes -= mapping.bytes();
-            if !mapping.is_suspended() {
-                self.sum.remove(mapping.item());
-            }
+            self.sum.remove(mapping.as_applied().item());
             if let Some(item) = mapping.author_item() {
                 self.authors.remove(item);
             }
@@ -302,7 +300,7 @@ impl SessionTrees {
 
     /// Computes the same from nothing.
     pub(crate) fn recomputed_hash(&self) -> u64 {
-        let sum = self.iter().filter(|it| !it.is_suspended()).map(BranchMapping::item).collect();
+        let sum = self.iter().map(|it| it.as_applied().item()).collect();
         let authors = self.iter().filter_map(BranchMapping::author_item).collect();
         Self { sum, authors, ..self.clone() }.hash()
     }

@@ -33,7 +33,7 @@ use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 
 pub use client_line::{ClientLine, HelloLine, JsonError, decode};
-pub use series_export::SeriesExport;
+pub use series_export::{SeriesExport, limit_to_next_time};
 pub use server_line::put_message;
 pub use text_delta::text_delta;
 pub use transaction::{DocumentError, TransactionDocument};

@@ -19,6 +19,8 @@ pub struct SeriesExport {
     span: u64,
     /// The current page. It is ready when it has no edits left.
     events: Vec<TimeSeriesEvent>,
+    /// The last event of the previous page, whose time depends on the next event.
+    held: Option<TimeSeriesEvent>,
     /// Whether the reader may see the originals of edited events, which have their times.
     reads_originals: bool,
 }
@@ -27,12 +29,30 @@ fn original_of(event: &TimeSeriesEvent) -> u64 {
     event.original.unwrap_or(event.sequence)
 }
 
+/// Gives an event that was dated too far ahead the time of the next one, as queries by time do. An import needs rising times.
+pub fn limit_to_next_time<'a>(times_ms: impl DoubleEndedIterator<Item = &'a mut u64>) {
+    let mut next_ms = u64::MAX;
+    for time_ms in times_ms.rev() {
+        next_ms = next_ms.min(*time_ms);
+        *time_ms = next_ms;
+    }
+}
+
 impl SeriesExport {
     /// Begins the export of the series at this path.
     #[must_use]
     pub fn new(path: String) -> Self {
         let (span, events) = (SERIES_PAGE_EVENTS_MAX as u64, Vec::new());
-        Self { path, count: None, last: 0, from: Some(0), span, events, reads_originals: true }
+        Self {
+            path,
+            count: None,
+            last: 0,
+            from: Some(0),
+            span,
+            events,
+            held: None,
+            reads_originals: true,
+        }
     }
 
     /// The number of events when the export began. It is known after the first answer.
@@ -44,7 +64,7 @@ impl SeriesExport {
     /// Whether all events have been taken.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.from.is_none() && self.events.is_empty()
+        self.from.is_none() && self.events.is_empty() && self.held.is_none()
     }
 
     /// The read whose answer is needed next. `None` means that [`Self::take`] is due.
@@ -91,7 +111,11 @@ impl SeriesExport {
 
     /// Takes the events that are ready.
     pub fn take(&mut self) -> Vec<TimeSeriesEvent> {
-        std::mem::take(&mut self.events)
+        let mut events: Vec<_> =
+            self.held.take().into_iter().chain(self.events.drain(..)).collect();
+        limit_to_next_time(events.iter_mut().map(|event| &mut event.timestamp_ms));
+        self.held = self.from.and_then(|_| events.pop());
+        events
     }
 
     /// The first and the last original whose time is still unknown.

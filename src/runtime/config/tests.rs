@@ -208,7 +208,7 @@ fn every_key_is_understood() {
 
 #[test]
 fn an_empty_directory_name_is_refused() {
-    let refusal = parse("dir = ''").unwrap_err().to_string();
+    let refusal = parse("dir = ''").unwrap_err();
     assert!(refusal.starts_with("dir = \"\": must not be empty"), "{refusal}");
     assert!(parse("dir = '.'").unwrap().warnings.is_empty());
 }

@@ -328,7 +328,7 @@ pub(super) fn issued_at_ms(certificate: &CertificateDer<'_>) -> Option<u64> {
     let recorded =
         certificate.raw_serial().strip_prefix(DATED_SERIAL).and_then(<[u8]>::first_chunk);
     let seconds = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0);
-    Some(recorded.map_or(seconds.saturating_mul(1_000), |time| u64::from_be_bytes(*time)))
+    Some(recorded.map_or_else(|| seconds.saturating_mul(1_000), |time| u64::from_be_bytes(*time)))
 }
 
 /// When a certificate expires; `None` if it cannot be parsed.

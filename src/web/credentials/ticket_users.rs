@@ -106,7 +106,7 @@ impl TicketUser {
             Problem::new(
                 ErrorCode::Malformed,
                 format!(
-                    "the request for a ticket is invalid: {reason}; a ticket with your own permissions needs no body"
+                    "the request for a ticket is invalid: {reason}; the body names a user and its roles"
                 ),
             )
         };

@@ -48,7 +48,9 @@ class Topics(Case):
 
     def test_a_takeover_publishes_an_empty_will_without_the_permission_to_remove(self) -> None:
         self.use_own_nodes(1)
-        self.nodes.apply('add principal "d" "secret" ["CLIENT" "D"]\nset "D" path "a" permissions [UPDATE_TOPIC MODIFY_TOPIC]')
+        self.nodes.apply(
+            'add principal "d" "secret" ["CLIENT" "D"]\nset "D" path "a" permissions [UPDATE_TOPIC MODIFY_TOPIC]'
+        )
         self.lasting(user="d", password="secret", will=p.will("a", "", retain=True)).publish("a", "1", retain=True)
         watcher = self.subscriber("a")
         self.nodes.apply('set "D" path "a" permissions [UPDATE_TOPIC]')

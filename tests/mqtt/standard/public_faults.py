@@ -37,7 +37,9 @@ class PublicFaults(Case):
     def test_a_session_belongs_to_its_principal_and_keeps_to_its_rights(self) -> None:
         """eclipse-mosquitto/mosquitto#3553, emqx/emqx-docs#3725"""
         self.use_own_nodes(1)
-        self.nodes.apply('add principal "owner" "first password" ["CLIENT"]\nadd principal "thief" "second password" ["CLIENT"]')
+        self.nodes.apply(
+            'add principal "owner" "first password" ["CLIENT"]\nadd principal "thief" "second password" ["CLIENT"]'
+        )
         client, sender = self.lasting(user="owner", password="first password"), self.admin()
         client.subscribe(f"{self.topic}/+", 1)
         client.leave()

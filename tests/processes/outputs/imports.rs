@@ -424,6 +424,26 @@ fn the_events_of_a_time_series_are_loaded_once() {
 }
 
 #[test]
+fn an_event_that_was_dated_ahead_neither_doubles_nor_hides_others_in_an_import() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    let script = "quorate topics add s int64 --property TIME_SERIES=true --property 'TIME_SERIES_RETAINED_RANGE=limit 9'
+        quorate topics append s 1
+        quorate topics append s 999 --at 2100-01-01T00:00:00Z
+        quorate topics append s 2
+        quorate topics append s 3
+        quorate topics list s --values --json > $DIR/saved
+        quorate topics remove s
+        head -n 3 $DIR/saved | quorate topics load -
+        quorate topics load $DIR/saved
+        quorate topics load $DIR/saved";
+    run(&cluster, script);
+    let events = run(&cluster, "quorate topics series s --json");
+    let value_of = |line| serde_json::from_str::<Value>(line).unwrap()["value"].clone();
+    assert_eq!(events.lines().map(value_of).collect::<Vec<_>>(), [1, 999, 2, 3]);
+}
+
+#[test]
 fn values_in_files_are_exact() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path(), &[]);

@@ -457,7 +457,9 @@ async fn a_log_in_gets_no_cookie_if_its_principal_is_changed_meanwhile() {
         let asked = soon(staff.next()).await.unwrap();
         apply("remove tokens of \"ann\"").await.unwrap();
         // If it comes too late, on a busy machine, the node checks the password itself.
-        soon(asked.allow(Allowance::default())).await.unwrap();
+        soon(asked.allow(Allowance { roles: vec!["CLIENT".to_owned()], ..Allowance::default() }))
+            .await
+            .unwrap();
     };
     let (answer, ()) = tokio::join!(web.ask_with("POST /v1/login", &[], log_in), revoking);
     assert_eq!((answer.status, &answer.json()["code"]), (503, &json!(504)));

@@ -35,7 +35,7 @@ pub(super) fn mappings_ignore_chosen_properties(fixture: &mut Fixture) -> [bool;
     [11, 12, 13, 14, 15, 16].map(|id| is_mapped(&older, SessionId(id)))
 }
 
-/// Returns whether a mapping of level 8 applies: after the rise, a denial of its target, the end of that denial, the removal of
+/// Returns whether a mapping of level 8 shows its target: after the rise, a denial of its target, the end of that denial, the removal of
 /// its author, and the return of the author's name.
 pub(super) fn mappings_have_authors(fixture: &mut Fixture) -> [bool; 5] {
     let mut older = with_mapping("all");
@@ -52,7 +52,9 @@ pub(super) fn mappings_have_authors(fixture: &mut Fixture) -> [bool; 5] {
         older.run_script(script);
         let restored = Machine::from_records(older.machine.to_records()).unwrap();
         assert_eq!(restored.hash(), older.machine.hash());
-        is_mapped(&older, BOB)
+        let tree = restored.configuration().tree_of(restored.session(BOB).unwrap());
+        let seen = tree.expect("the real topics stay hidden").topic_path(&path("team/plan"));
+        seen == Some(path("teams/blue/plan"))
     })
 }
 

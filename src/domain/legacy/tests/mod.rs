@@ -99,14 +99,14 @@ scenarios! {
     rights::withdrawals_end_sessions, 9: [true; 4] => [false, true, false, false];
     rights::authors_have_present_roles, 9: [[2; 2]; 4] => [[1; 2], [2; 2], [0; 2], [0; 2]];
     topics::every_write_restarts_timer, 9: [1, 1] => [0, 1];
-    rights::templates_are_private, 9: [true; 4] => [false, true, true, true];
+    rights::templates_are_private, 9: [true; 5] => [false, true, false, true, true];
     rights::certificates_end_with_principal, 9: [false; 3] => [true, true, false];
     sessions::new_lineage_raises_fencing_tokens, 9: false => true;
     safe_defaults::logins_have_only_given_roles, 9:
         ["ANONYMOUS VISITOR", "CLIENT USER", "CLIENT USER", "CLIENT USER", "CLIENT"] =>
         ["ANONYMOUS VISITOR", "CLIENT USER", "USER", "USER", "CLIENT"];
     safe_defaults::subjects_have_one_source, 9: [true; 6] => [false, false, false, false, true, true];
-    safe_defaults::wildcard_rules_restrict, 9: [true; 7] => [false, false, true, false, true, true, true];
+    safe_defaults::wildcard_rules_restrict, 9: [true; 9] => [false, false, true, false, true, true, true, false, true];
     mappings::mappings_ignore_chosen_properties, 9: [true; 6] => [false, true, true, true, false, true];
     mappings::mappings_have_authors, 9: [true; 5] => [true, false, true, false, false];
     views::full_view_queue_refuses, 9: (None, false) => (Some(Rejection::Overloaded), true);

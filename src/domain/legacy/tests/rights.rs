@@ -189,14 +189,16 @@ pub(super) fn authors_have_present_roles(fixture: &mut Fixture) -> [[usize; 2]; 
     })
 }
 
-/// Returns who can read a user's branch: a visitor, an administrator, a role with an assignment above the template, and the user.
-pub(super) fn templates_are_private(fixture: &mut Fixture) -> [bool; 4] {
+/// Returns who can read a user's branch: a visitor, an administrator, roles with an assignment above and at the template's
+/// prefix, and the user.
+pub(super) fn templates_are_private(fixture: &mut Fixture) -> [bool; 5] {
     fixture.run_script(
         r#"set "USER" template "app/users/{$Principal}" permissions [READ_TOPIC]
-        set "BACKEND" path "app" permissions [READ_TOPIC]"#,
+        set "READER" path "app" permissions [READ_TOPIC]
+        set "BACKEND" path "app/users" permissions [READ_TOPIC]"#,
     );
     let store = fixture.machine.configuration().security().store();
-    ["ANONYMOUS", "ADMINISTRATOR", "BACKEND", "USER"].map(|role| {
+    ["ANONYMOUS", "ADMINISTRATOR", "READER", "BACKEND", "USER"].map(|role| {
         let (roles, read) = ([role.to_owned()], PathPermission::ReadTopic);
         let identity = Identity::named("ann", &roles);
         let may = store.rights_of(identity).may(read, "app/users/ann/diary");

@@ -3,6 +3,7 @@
 use super::rights::rise;
 use super::{ANN, BOB};
 use crate::apply::fixture::Fixture;
+use crate::command::{Command, PutView};
 use crate::id::SessionId;
 use crate::machine::Machine;
 use crate::node::feature_level::FeatureLevel;
@@ -60,11 +61,12 @@ pub(super) fn subjects_have_one_source(fixture: &mut Fixture) -> [bool; 6] {
 }
 
 /// Returns which paths a reader of all topics can read beside rules with wildcards.
-pub(super) fn wildcard_rules_restrict(fixture: &mut Fixture) -> [bool; 7] {
+pub(super) fn wildcard_rules_restrict(fixture: &mut Fixture) -> [bool; 9] {
     fixture.run_script(
         r##"set "CLIENT" path "keys/#" permissions []
         set "CLIENT" path "keys/public" permissions [READ_TOPIC]
         isolate path "devices/+/secret"
+        isolate path "logs/*.secret"
         set "CLIENT" path "prices/#" permissions [READ_TOPIC]"##,
     );
     [
@@ -75,6 +77,8 @@ pub(super) fn wildcard_rules_restrict(fixture: &mut Fixture) -> [bool; 7] {
         "devices/1/state",
         "devices",
         "prices/a",
+        "logs/a.secret",
+        "logs/app",
     ]
     .map(|path| may_read(fixture, "ann", "CLIENT", path))
 }
@@ -110,6 +114,45 @@ fn a_script_is_refused_if_it_lets_two_sources_reach_one_branch() {
     }
     let (_, stored) = changed(&one_source, SHOP);
     assert!(!changed(&stored, r#"isolate path "a""#).0, "a stored rule blocks no other script");
+}
+
+#[test]
+fn an_export_from_before_the_rise_cannot_replace_the_rules() {
+    let mut cluster = Fixture::of_level(FeatureLevel(8));
+    cluster.run_script(r#"add principal "ann" hash "$argon2id$a""#);
+    let store_of = |it: &Fixture| it.machine.configuration().security().store().clone();
+    let earlier = store_of(&cluster);
+    rise(&mut cluster, &Fixture::new());
+    let now = store_of(&cluster);
+    let is_accepted = |script: Script| {
+        now.replaced(&script, "").unwrap().check_named_roles(&script, &now).is_ok()
+    };
+    assert!(!is_accepted(earlier.to_script()));
+    assert!(is_accepted(now.to_script()) && is_accepted(now.reverted(&earlier, false).to_script()));
+}
+
+#[test]
+fn a_view_has_the_present_roles_of_its_author_and_none_of_a_successor() {
+    let add = |roles| format!(r#"add principal "ann" hash "$argon2id$a" [{roles}]"#);
+    let mut cluster = Fixture::of_level(FeatureLevel(8));
+    cluster.run_script(&format!("set roles for named sessions []\n{}", add(r#""TOPIC_CONTROL""#)));
+    cluster.log_in(ANN, "ann", &["TOPIC_CONTROL"]);
+    let specification = "map ?a// to b/<path(1)>".to_owned();
+    cluster.must(ANN, Command::PutView(PutView { name: "v".to_owned(), specification }));
+    cluster.run_script(r#"assign roles "ann" ["BACKEND" "TOPIC_CONTROL"]"#);
+    rise(&mut cluster, &Fixture::new());
+    let roles_after = |script: &str| {
+        cluster.run_script(script);
+        cluster.machine.views().named("v").unwrap().definition().roles.join(" ")
+    };
+    let scripts = [
+        r#"isolate path "x""#,
+        r#"assign roles "ann" []"#,
+        r#"assign roles "ann" ["BACKEND"]"#,
+        &format!("remove principal \"ann\"\n{}", add(r#""BACKEND""#)),
+        r#"assign roles "ann" ["OPERATOR"]"#,
+    ];
+    assert_eq!(scripts.map(roles_after), ["BACKEND TOPIC_CONTROL", "(none)", "BACKEND", "", ""]);
 }
 
 #[test]

@@ -228,8 +228,9 @@ impl Machine {
             blocked.filter(|_| decision.is_ok() && context.rules.authors_have_present_roles)
         {
             let Self { topics, views, configuration, .. } = self;
-            let suspensions = Authors { topics, views, configuration }.dismiss(&blocked);
-            suspensions.into_iter().for_each(|effect| effects.push(effect));
+            if let Some(effect) = (Authors { topics, views, configuration }).dismiss(&blocked) {
+                effects.push(effect);
+            }
         }
         if let Ok(outcome) = &decision
             && !self.views.is_empty()

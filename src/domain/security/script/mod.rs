@@ -240,6 +240,11 @@ pub enum Problem {
     /// No principal of that name.
     #[error("there is no principal {0:?}")]
     NoSuchPrincipal(String),
+    /// The text is left out, because it may be a token of another cluster.
+    #[error(
+        "there is no such token; give the token, or the hash that `quorate security show` lists for it"
+    )]
+    NoSuchToken,
     /// The password is not that of the principal.
     #[error("this is not the password of {0:?}")]
     WrongPassword(String),
@@ -275,6 +280,13 @@ pub enum Problem {
     /// Users from two sources would get the same branch if they had the same name.
     #[error("{0}")]
     SharedSubject(String),
+    /// A whole configuration from before feature level 9 would bring back the role that all logins had.
+    #[error(
+        "this would give CLIENT, which reads all topics, to every principal and every user of a handler, as before feature \
+         level 9; export the rules again with `quorate security show`, or, if you mean it, first apply this one statement with \
+         `quorate security apply`"
+    )]
+    ClientForAll,
     /// A new script tries to switch a safeguard off.
     #[error("safeguards cannot be disabled; remove this statement")]
     SafeguardDisabled,

@@ -2,7 +2,7 @@
 
 use super::{ADMINISTRATOR, Principal, Role, SYSTEM_HANDLER, SecurityStore};
 use crate::security::permission::GlobalPermission;
-use crate::security::script::{Problem, Script, ScriptError};
+use crate::security::script::{Problem, Script, ScriptError, Statement};
 
 impl SecurityStore {
     /// The store after a script by a principal.
@@ -55,6 +55,25 @@ impl SecurityStore {
         match self.has_administrator() && !store.has_administrator() {
             true => Err(end(Problem::LockedOut)),
             false => Ok(store),
+        }
+    }
+
+    /// Checks that a whole configuration does not give `CLIENT` to all logins if the `former` rules did not. Every export from
+    /// before feature level 9 has that statement, although no operator has chosen it.
+    ///
+    /// # Errors
+    /// [`ScriptError`] for that statement.
+    pub fn check_named_roles(&self, script: &Script, former: &Self) -> Result<(), ScriptError> {
+        let is_new = self.gives_client_role_to_all() && !former.gives_client_role_to_all();
+        let named =
+            script.statements.iter().rfind(|it| matches!(it.statement, Statement::NamedRoles(_)));
+        match named.filter(|_| is_new && !former.is_lenient()) {
+            Some(it) => Err(ScriptError {
+                line: it.line,
+                column: it.column,
+                problem: Problem::ClientForAll,
+            }),
+            None => Ok(()),
         }
     }
 

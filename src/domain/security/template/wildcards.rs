@@ -56,7 +56,12 @@ impl WildcardRule {
 pub(crate) fn wildcard_in(segment: &str) -> Option<&'static str> {
     let whole =
         ["#", "+", "{$Principal}", "{$Subject}"].into_iter().find(|wildcard| segment == *wildcard);
-    whole.or_else(|| ["*", "%u", "%c"].into_iter().find(|wildcard| segment.contains(*wildcard)))
+    // `%c3` is a percent-encoded byte.
+    let is_placeholder = |wildcard: &&str| {
+        let mut after = segment.split(*wildcard).skip(1);
+        after.any(|rest| *wildcard != "%c" || !rest.starts_with(|it: char| it.is_ascii_hexdigit()))
+    };
+    whole.or_else(|| ["*", "%u", "%c"].into_iter().find(is_placeholder))
 }
 
 fn is_pattern(path: &str) -> bool {
@@ -64,10 +69,10 @@ fn is_pattern(path: &str) -> bool {
 }
 
 fn matches(pattern: &str, segment: &str) -> bool {
-    match wildcard_in(pattern).and_then(|wildcard| pattern.split_once(wildcard)) {
-        Some((start, _)) => segment.starts_with(start),
-        None => pattern == segment,
-    }
+    let Some(wildcard) = wildcard_in(pattern) else { return pattern == segment };
+    let start = pattern.split(wildcard).next().unwrap_or_default();
+    let end = pattern.rsplit(wildcard).next().filter(|end| wildcard_in(end).is_none());
+    segment.strip_prefix(start).is_some_and(|rest| rest.ends_with(end.unwrap_or_default()))
 }
 
 /// The whole tree, which is the empty path, has none.

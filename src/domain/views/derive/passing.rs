@@ -424,7 +424,7 @@ mod tests {
         let update = |number: usize| {
             let value = string(&number.to_string());
             let update = AnyUpdate::ByPath(SetByPath { path: path("a"), value });
-            let transient = number % 3 != 0;
+            let transient = !number.is_multiple_of(3);
             let options = UpdateOptions { transient, always: true, ..UpdateOptions::default() };
             Command::UpdateWith(UpdateWith { update, options })
         };

@@ -96,7 +96,10 @@ async fn change_by(
     if let Some(version) = made(&view) {
         return Ok(Answer::SecurityChanged(version));
     }
-    prepare(context, &mut script, view.configuration().security().store(), *check).await?;
+    // The node's own scripts, which have no identifier, may remove a token that has just gone.
+    let (store, must_exist) = (view.configuration().security().store(), *id != 0 || *check);
+    find_tokens(&mut script, store, must_exist).map_err(|error| invalid(&error))?;
+    prepare(context, &mut script, store, *check).await?;
     drop(view);
     for _ in 0..ATTEMPTS_MAX {
         let view = context.replication.view();
@@ -173,6 +176,7 @@ fn check_result(
         .and_then(|()| changed.check_locks(script, store, by))
         .and_then(|()| changed.check_role_names(script, store))
         .and_then(|()| changed.check_subjects(script, store))
+        .and_then(|()| if replaces { changed.check_named_roles(script, store) } else { Ok(()) })
         .map_err(|error| invalid(&error))?;
     // Otherwise no node could start from a snapshot of it.
     if !changed.is_restorable() {
@@ -188,6 +192,31 @@ fn leave_out_revoked(script: &mut Script, store: &SecurityStore) {
         Statement::AddToken { hash, .. } => store.token(&hash.to_lowercase()).is_some(),
         _ => true,
     });
+}
+
+/// Makes each `remove token` name the hash of its token. A token itself must not get into the log.
+fn find_tokens(
+    script: &mut Script,
+    store: &SecurityStore,
+    must_exist: bool,
+) -> Result<(), ScriptError> {
+    for ScriptLine { line, column, statement } in &mut script.statements {
+        let Statement::RemoveToken(text) = statement else { continue };
+        let of_token = Secret::read(text).map(|secret| hexadecimal(&secret.hash()));
+        let mut hashes = of_token.into_iter().chain([text.to_lowercase()]);
+        match hashes.find(|hash| store.token(hash).is_some()) {
+            Some(hash) => *text = hash,
+            None if must_exist => {
+                return Err(ScriptError {
+                    line: *line,
+                    column: *column,
+                    problem: Problem::NoSuchToken,
+                });
+            }
+            None => {}
+        }
+    }
+    Ok(())
 }
 
 /// Checks certificates and keys, replaces passwords by their hashes, and leaves out what was only to be verified.

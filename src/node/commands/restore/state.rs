@@ -136,8 +136,10 @@ fn print_json(topic: &Topic, is_written: bool) {
         json_headers(topic.headers()),
         mark.field()
     )));
-    for (original, latest) in events {
-        let (sequence, time) = (original.sequence, &output::time(original.timestamp_ms));
+    let mut times_ms: Vec<u64> = events.iter().map(|(original, _)| original.timestamp_ms).collect();
+    quorate_protocol::json::limit_to_next_time(times_ms.iter_mut());
+    for ((original, latest), time_ms) in events.into_iter().zip(times_ms) {
+        let (sequence, time) = (original.sequence, &output::time(time_ms));
         let head =
             EventHead { path, topic_type, sequence, time, author: &latest.author, edits: None };
         let line = head.line("topic", &exported_value(topic_type, latest.value.as_deref()));

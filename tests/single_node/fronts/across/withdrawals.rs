@@ -6,7 +6,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use quorate::client::{
-    Client, ClientConfig, ConnectFailed, Credentials, ErrorCode, RevocationAction, ScriptOptions,
+    Allowance, Client, ClientConfig, ConnectFailed, Credentials, ErrorCode, RevocationAction,
+    ScriptOptions,
 };
 use quorate::domain::security::script::{Statement, quoted};
 use quorate::transport::certificate::{Pem, make_ca, make_client};
@@ -202,6 +203,47 @@ async fn the_users_of_a_backend_end_with_what_has_admitted_them() {
         page_ends(page).await;
         stream_ends(stream).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_removed_by_its_text_which_stays_out_of_the_history() {
+    let scene = Scene::with(ADD_ANN).await;
+    let token = scene.token("ann").await;
+    let removal = Statement::RemoveToken(token.clone()).to_string();
+    scene.apply(&removal).await;
+    assert_eq!(scene.read(&bearer(&token)).await, 401);
+    let refused =
+        soon(scene.admin.change_security(&removal, ScriptOptions::default())).await.unwrap_err();
+    assert_eq!(refused.code(), Some(ErrorCode::InvalidScript));
+    let history = soon(scene.admin.security_revisions()).await.unwrap();
+    assert!(!format!("{refused} {history:?}").contains(&token));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_user_of_a_handler_can_be_blocked() {
+    let scene = Scene::with("set authentication handlers [\"system\" \"staff\"]").await;
+    let mut staff = soon(scene.admin.authenticator("staff")).await.unwrap();
+    let allowing = async {
+        while let Ok(request) = staff.next().await {
+            request.allow(Allowance::default()).await.unwrap();
+        }
+    };
+    let blocking = async {
+        let log_in = || scene.node.try_client(|config| config.password("bob", "secret"));
+        let bob = log_in().await.unwrap();
+        soon(scene.admin.revoke_logins("bob", RevocationAction::Block)).await.unwrap();
+        ends(&bob).await;
+        log_in().await
+    };
+    let refused = tokio::select! {
+        refused = blocking => refused,
+        () = allowing => panic!("the handler has ended"),
+    };
+    let code = ErrorCode::CredentialsRevoked;
+    assert!(
+        matches!(refused, Err(ConnectFailed::Refused { code: it, .. }) if it == code),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -76,7 +76,8 @@ fn begun_at(feature_level: FeatureLevel) -> Fixture {
 
 #[test]
 fn a_cluster_that_begins_at_a_level_has_the_state_of_one_that_has_risen_to_it() {
-    let feature_level = FeatureLevel::NEWEST;
+    // The rise to the next level is a revision of the rules, which a new cluster does not have.
+    let feature_level = FeatureLevel::SERVED;
     let [mut begun, mut risen] = [feature_level, FeatureLevel::OLDEST].map(begun_at);
     for (node, level_of_risen) in [(NodeId(1), FeatureLevel::OLDEST), (NodeId(2), feature_level)] {
         let started = Command::NodeStarted(NodeStarted { node, incarnation: 1, feature_level });

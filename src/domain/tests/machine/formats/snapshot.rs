@@ -129,7 +129,10 @@ fn every_cut_and_every_damaged_byte_is_an_error() {
 /// The security rules are stored as a script, whose keywords have the same meaning in either case.
 #[test]
 fn only_the_case_of_a_keyword_can_change_in_a_snapshot_with_rules() {
-    check_damage(&fixture().machine, |byte, damaged| byte.eq_ignore_ascii_case(&damaged));
+    // An empty list of roles for named sessions changes nothing, in whichever version of the rules its flag puts it.
+    check_damage(&fixture().machine, |byte, damaged| {
+        byte.eq_ignore_ascii_case(&damaged) || matches!((byte, damaged), (0, 1) | (1, 0))
+    });
 }
 
 /// Every cut is an error. So is every damaged byte, unless it `may_be_same` and gives the same state.

@@ -147,7 +147,11 @@ fn a_change_counts_the_mapping_that_it_replaces_and_no_other() {
 #[test]
 fn what_is_replaced_must_be_exposed_by_its_sender_too() {
     let mut fixture = fixture();
-    assert_eq!(put(&mut fixture, "a", &[("all", "secret/x")]), Outcome::Done);
+    let (author, roles) = (SessionId(8), vec!["TOPIC_CONTROL".to_owned()]);
+    fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(author) }));
+    let first =
+        PutBranchMapping { branch: path("a"), rows: vec![("all".to_owned(), path("secret/x"))] };
+    assert_eq!(fixture.send(author, Command::PutBranchMapping(first)).0, Outcome::Done);
     let script = "set \"ADMINISTRATOR\" path \"secret\" permissions [READ_TOPIC]".to_owned();
     let expected = fixture.machine.configuration().security().version();
     let change = ChangeSecurity {

@@ -90,7 +90,7 @@ pub(super) fn scripts(
     Ok(scripts)
 }
 
-/// Repeats each account's default access at the prefixes of templates, where default path permissions stop.
+/// Repeats each account's access at the prefixes of templates, where permissions from above stop.
 fn assign_at_prefixes(accounts: &mut [Account]) {
     let mut holders: BTreeMap<Branch, usize> = BTreeMap::new();
     for Account { user, grants } in &*accounts {
@@ -102,9 +102,9 @@ fn assign_at_prefixes(accounts: &mut [Account]) {
     }
     for (prefix, _) in holders.iter().filter(|(_, count)| **count > 1) {
         for Account { grants, .. } in &mut *accounts {
-            if !grants.branches.keys().any(|branch| prefix.starts_with(branch)) {
-                grants.branches.insert(prefix.clone(), grants.default);
-            }
+            let nearest = grants.branches.iter().rfind(|(branch, _)| prefix.starts_with(branch));
+            let access = nearest.map_or(grants.default, |(_, access)| *access);
+            grants.branches.insert(prefix.clone(), access);
         }
     }
 }

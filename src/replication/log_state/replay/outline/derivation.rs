@@ -159,7 +159,7 @@ impl Derivation<'_> {
                 let is_next = fields.u32() == Some(trees.version().wrapping_sub(1));
                 if is_next
                     && index.entry() >= self.entries.start
-                    && let Some(former) = fields.mapping()
+                    && let Some(former) = fields.until_end(Fields::mapping)
                 {
                     trees.undo(former);
                     if index.entry() < self.entries.end {

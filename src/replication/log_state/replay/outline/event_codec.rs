@@ -129,7 +129,8 @@ pub(super) fn put_mapping(
     mapping: Option<&BranchMapping>,
 ) {
     put_bytes(record, branch.as_str().as_bytes());
-    let rows = mapping.into_iter().flat_map(BranchMapping::rows);
+    let mapping = mapping.map(BranchMapping::as_applied);
+    let rows = mapping.iter().flat_map(|it| it.rows());
     put_list(record, rows.map(|row| (row.filter(), row.target().as_str())), put_pair);
 }
 

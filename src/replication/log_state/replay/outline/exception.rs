@@ -158,15 +158,19 @@ pub(super) fn put_losses(
             }
             // All former mappings would make each change as long as they are.
             Effect::BranchMappings { former, .. } => {
-                let Ok(Command::PutBranchMapping(put)) = Command::decode(command.clone()) else {
-                    continue;
-                };
                 record.put_u64_le(index.0);
                 record.put_u8(MAPPING);
                 put_with_length(record, |record| {
                     record.put_u32_le(former.version());
-                    let applied = former.get(&put.branch).filter(|it| !it.is_suspended());
-                    put_mapping(record, &put.branch, applied);
+                    match Command::decode(command.clone()) {
+                        Ok(Command::PutBranchMapping(put)) => {
+                            put_mapping(record, &put.branch, former.get(&put.branch))
+                        }
+                        // A change of rights, which is rare, can suspend any of them.
+                        _ => {
+                            former.iter().for_each(|it| put_mapping(record, it.branch(), Some(it)))
+                        }
+                    }
                 });
                 oldest = 0;
             }

@@ -66,9 +66,7 @@ fn put_item(items: &mut Vec<u8>, log_time_ms: u64, event: &Event) {
     if let Effect::BranchMappings { former, .. } = &event.effect {
         items.put_u32_le(former.version());
         put_with_length(items, |items| {
-            for mapping in former.iter().filter(|it| !it.is_suspended()) {
-                put_mapping(items, mapping.branch(), Some(mapping));
-            }
+            former.iter().for_each(|mapping| put_mapping(items, mapping.branch(), Some(mapping)));
         });
     }
     put_event(items, event, None);
