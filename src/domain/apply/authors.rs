@@ -3,11 +3,10 @@
 //! All three record the roles of their author's session. A record without roles stays so, and a later principal of the same
 //! name therefore inherits nothing. An author that still exists has [`NO_ROLE`] instead.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::configuration::Configuration;
 use crate::effect::Effect;
-use crate::id::Index;
 use crate::limits::ROLES_MAX;
 use crate::security::audit::AuditAct;
 use crate::security::rights::KnownRights;
@@ -69,18 +68,7 @@ impl Authors<'_> {
     pub(crate) fn renew(&mut self) -> Option<Effect> {
         let configuration = self.configuration.clone();
         self.configuration.trees_mut().change_authors(|it| Some(former_author(it, &configuration)));
-        let (security, store) = (configuration.security(), configuration.security().store());
-        let mut first_puts: BTreeMap<String, Index> = BTreeMap::new();
-        for view in self.views.iter().map(|view| view.definition()) {
-            let first = first_puts.entry(view.principal.clone()).or_insert(view.put);
-            *first = view.put.min(*first);
-        }
-        first_puts.retain(|principal, put| security.is_same_principal_since(*put, principal));
-        self.views.change_roles(security, |principal, recorded| {
-            let present =
-                first_puts.contains_key(principal).then(|| living(&store.roles_of(principal)));
-            present.filter(|present| present != recorded)
-        });
+        let store = configuration.security().store();
         self.change_roles(|principal, recorded| {
             // The user of a handler looks like a removed principal.
             let is_blocked =
@@ -88,11 +76,9 @@ impl Authors<'_> {
             let Some(present) = store.possible_roles_of(principal).filter(|_| !is_blocked) else {
                 return Vec::new();
             };
-            // The author may have been a handler's user or an earlier principal of this name, so it gains nothing.
+            // It gains nothing: it may have been an earlier principal of this name, and a view would publish more than before.
             let present = store.closure(&present);
-            let kept: Vec<String> =
-                recorded.iter().filter(|role| present.contains(role.as_str())).cloned().collect();
-            if first_puts.contains_key(principal) { living(&kept) } else { kept }
+            recorded.iter().filter(|role| present.contains(role.as_str())).cloned().collect()
         })
     }
 

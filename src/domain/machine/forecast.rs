@@ -1,6 +1,6 @@
 //! What the rise to the newest feature level will take away, and the stored rules that fail closed after it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::slice::from_ref;
 
 use super::Machine;
@@ -123,38 +123,48 @@ impl Machine {
 
     fn private_templates(&self, risen: &Self) -> Vec<ComingChange> {
         let (now, then) = (self.store(), risen.store());
-        let held: BTreeSet<String> =
-            now.principals().flat_map(|(name, _)| now.roles_of(name)).collect();
-        // An assignment for a role that it includes would replace the administrator's default permissions.
-        let others = held.into_iter().filter(|role| role != ROLE_ADMINISTRATOR).take(LISTED_MAX);
-        let roles = std::iter::once(ROLE_ADMINISTRATOR.to_owned()).chain(others);
+        let others = now
+            .defined_roles()
+            .into_iter()
+            .filter(|role| *role != ROLE_ADMINISTRATOR)
+            .take(LISTED_MAX);
+        let roles = std::iter::once(ROLE_ADMINISTRATOR).chain(others).map(str::to_owned);
         let roles: Vec<_> =
             roles.map(|role| ([now, then].map(|it| it.rights(from_ref(&role))), role)).collect();
-        let private = |prefix: &str| {
+        let mut changes = Vec::new();
+        for path in then.open_prefixes().into_iter().filter_map(|it| TopicPath::parse(it).ok()) {
             let at = |rights: &Rights| -> PathPermissions {
-                PathPermission::ALL.iter().copied().filter(|it| rights.may(*it, prefix)).collect()
+                PathPermission::ALL
+                    .iter()
+                    .copied()
+                    .filter(|it| rights.may(*it, path.as_str()))
+                    .collect()
             };
-            let path = TopicPath::parse(prefix).ok()?;
             let losing = roles
                 .iter()
                 .filter(|([now, then], role)| role == ROLE_ADMINISTRATOR || at(now) != at(then));
-            let rule = |([now, _], role): &([Rights; 2], String)| {
-                Statement::PathPermissions {
+            for ([now, _], role) in losing {
+                let advice = match role.as_str() {
+                    ROLE_ADMINISTRATOR => format!(
+                        "Default path permissions and assignments from above will stop at {}. An assignment there also \
+                         replaces the default permissions of the roles that include its role, so begin with",
+                        quoted(path.as_str())
+                    ),
+                    _ => format!("If the role {} needs all these branches, apply", quoted(role)),
+                };
+                let rule = Statement::PathPermissions {
                     role: role.clone(),
                     path: path.clone(),
                     permissions: at(now),
-                }
-                .to_string()
-            };
-            let text = format!(
-                "Default path permissions and assignments from above will stop at {}. If a role needs all its branches, \
-                 apply the first of these statements together with the role's own: {}",
-                quoted(prefix),
-                losing.map(rule).collect::<Vec<_>>().join("; ")
-            );
-            Some(change("template_becomes_private", prefix, text))
-        };
-        then.open_prefixes().into_iter().filter_map(private).collect()
+                };
+                changes.push(change(
+                    "template_becomes_private",
+                    path.as_str(),
+                    format!("{advice}: {rule}"),
+                ));
+            }
+        }
+        changes
     }
 
     fn chosen_properties(&self) -> Vec<ComingChange> {

@@ -7,7 +7,7 @@ use imbl::Vector;
 
 use super::logins::Logins;
 use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
-use super::store::{ConsoleTokens, Leniency, SYSTEM_HANDLER, SecurityStore};
+use super::store::{ConsoleTokens, Leniency, SecurityStore};
 use crate::id::Index;
 use crate::limits;
 
@@ -209,18 +209,6 @@ impl VersionedStore {
         let permits = |one: &Revision| one.replaces || !one.script.lines().all(of_token);
         self.may_lack(entry)
             || self.revisions.iter().rev().take_while(|one| is_newer(one)).any(permits)
-    }
-
-    /// Whether the history proves that only the present stored principal has had a name since a command.
-    pub(crate) fn is_same_principal_since(&self, index: Index, principal: &str) -> bool {
-        let added = format!("add principal {} ", quoted(principal));
-        let may_differ = |it: &Revision| {
-            it.replaces || it.script.contains(&added) || it.script.contains("set authentication")
-        };
-        self.store.principal(principal).is_some()
-            && self.store.handlers().first() == Some(&SYSTEM_HANDLER)
-            && !self.may_lack(index.entry())
-            && !self.revisions.iter().filter(|it| it.at > index).any(may_differ)
     }
 
     /// Whether revisions after an entry of the log may have been dropped.

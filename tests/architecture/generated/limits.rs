@@ -4,6 +4,8 @@
 //! [`Limit`]. The page omits the tests. `${208}` is an error, `${mqtt.topics_max}` a setting with its default, and
 //! `${NAME}` the value of a constant. If several constants have that name, write `${NAME part/of/its/path}`.
 
+#![expect(clippy::panic, clippy::indexing_slicing, reason = "a wrong row fails the test")]
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::client::ErrorCode;

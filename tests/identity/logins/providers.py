@@ -77,9 +77,9 @@ class Providers(unittest.TestCase):
         self.mock.issuer, self.mock.keys = self.mock.origin, [self.key.public]
         self.addCleanup(self.cluster.attempt, "security", "apply", "-", stdin='remove issuer "i"')
 
-    def trust(self, options: str = "", url: str = "urn:i", keys: Any = None) -> None:
+    def trust(self, options: str = "", url: str = "urn:i", keys: Any = None, role: str = "USER") -> None:
         text = json.dumps(json.dumps({"keys": keys or [self.key.public]}))
-        self.cluster.apply(f'trust issuer "i" url "{url}" audience "API" roles ["USER"] keys {text} {options}')
+        self.cluster.apply(f'trust issuer "i" url "{url}" audience "API" roles ["{role}"] keys {text} {options}')
 
     def token(self, alg: str = "RS256", typ: str = "JWT", **claims: Any) -> str:
         return self.key.sign(claims, alg=alg, typ=typ)
@@ -187,15 +187,15 @@ class Providers(unittest.TestCase):
 
     def test_an_escaped_subject_can_publish_with_mqtt(self) -> None:
         self.trust(
-            '\nisolate path "users"\nset "USER" template "users/{$Escaped $Subject}" permissions [UPDATE_TOPIC MODIFY_TOPIC]'
+            '\nset "NAMED" template "names/{$Escaped $Subject}" permissions [UPDATE_TOPIC MODIFY_TOPIC]', role="NAMED"
         )
         self.cluster.secrets["user"] = self.token(sub="a/ann+a@example.com")
 
         async def publish() -> None:
             with closing(await Mqtt(self.cluster, "user").log_in()) as device:
-                await device.publish("users/a%2Fann%2Ba@example.com", b"1")
+                await device.publish("names/a%2Fann%2Ba@example.com", b"1")
                 with self.assertRaises(Refused):
-                    await device.publish("users/a", b"1")
+                    await device.publish("names/a", b"1")
 
         asyncio.run(publish())
 

@@ -232,8 +232,12 @@ fn the_forecast_names_what_the_rise_takes_away() {
     fixture.log_in(super::BOB, "removed", &["TOPIC_CONTROL"]);
     let specification = "map ?finance// to copy/<path(1)>".to_owned();
     fixture.must(super::BOB, Command::PutView(PutView { name: "copy".to_owned(), specification }));
-    let subjects: Vec<_> =
-        fixture.machine.coming_changes().into_iter().map(|it| it.subject).collect();
+    let changes = fixture.machine.coming_changes();
+    assert!(
+        changes.iter().any(|it| it.text.contains(r#"apply: set "TOPIC_CONTROL" path "users""#))
+    );
+    let mut subjects: Vec<_> = changes.into_iter().map(|it| it.subject).collect();
+    subjects.dedup();
     assert_eq!(subjects, ["users", "isolate path \"keys/#\"", "copy", "writer:a"]);
 }
 

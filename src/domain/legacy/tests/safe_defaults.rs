@@ -132,7 +132,7 @@ fn an_export_from_before_the_rise_cannot_replace_the_rules() {
 }
 
 #[test]
-fn a_view_has_the_present_roles_of_its_author_and_none_of_a_successor() {
+fn a_view_gains_no_role_at_the_rise_and_none_from_a_successor_of_its_author() {
     let add = |roles| format!(r#"add principal "ann" hash "$argon2id$a" [{roles}]"#);
     let mut cluster = Fixture::of_level(FeatureLevel(8));
     cluster.run_script(&format!("set roles for named sessions []\n{}", add(r#""TOPIC_CONTROL""#)));
@@ -152,7 +152,7 @@ fn a_view_has_the_present_roles_of_its_author_and_none_of_a_successor() {
         &format!("remove principal \"ann\"\n{}", add(r#""BACKEND""#)),
         r#"assign roles "ann" ["OPERATOR"]"#,
     ];
-    assert_eq!(scripts.map(roles_after), ["BACKEND TOPIC_CONTROL", "(none)", "BACKEND", "", ""]);
+    assert_eq!(scripts.map(roles_after), ["TOPIC_CONTROL", "(none)", "BACKEND", "", ""]);
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl SecurityStore {
     }
 
     /// The roles to which any rule gives something.
-    fn defined_roles(&self) -> BTreeSet<&str> {
+    pub(crate) fn defined_roles(&self) -> BTreeSet<&str> {
         (self.roles.keys())
             .chain(self.reserved.values().flatten())
             .chain(self.paths.values().flat_map(|of_path| of_path.keys()))

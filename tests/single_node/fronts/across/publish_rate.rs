@@ -96,7 +96,7 @@ impl Caller {
                 page.send(std::slice::from_ref(line)).await;
                 loop {
                     let answer = page.next().await.unwrap();
-                    if answer.get(key).or(answer.get("ok")).is_some() {
+                    if answer.get(key).or_else(|| answer.get("ok")).is_some() {
                         break;
                     }
                 }
