@@ -283,6 +283,8 @@ class Model:
     @remembered
     def permissions(self, who: int | str, path: str) -> Names:
         roles, assigned = self.rights(who)
+        is_exempt = roles & self.security_roles or self.fault == Fault.DEFAULTS_REACH_TEMPLATE_BRANCHES
+        private = NONE if is_exempt else {prefix(template) for _, template in self.templates}
         nearer = NONE
         for step in ancestors(path):
             nearer |= assigned.get(step, NONE)
@@ -290,9 +292,8 @@ class Model:
                 return nearer
             if step in self.isolated and self.fault != Fault.ISOLATION_IS_IGNORED:
                 return nearer
-        is_private = any(is_within(path, prefix(template)) for _, template in self.templates)
-        if is_private and not roles & self.security_roles and self.fault != Fault.DEFAULTS_REACH_TEMPLATE_BRANCHES:
-            return nearer
+            if step in private:
+                return nearer
         return nearer.union(*(self.defaults.get(role, NONE) for role in roles))
 
     def may(self, who: int | str, permission: str, path: str) -> bool:
