@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{list, output};
 use quorate_client::{Client, ErrorCode, ListedSession, Position, SessionChanged, SessionEvent};
+use quorate_domain::session::profile::ASSIGNED;
 use quorate_runtime::supervisor::ExitCode;
 
 pub(super) async fn watch(
@@ -118,8 +119,11 @@ pub(super) fn describe(event: &SessionEvent) -> String {
                 Some(value) => format!("{key}={value}"),
                 None => format!("{key} removed"),
             };
+            // `$Assigned` only repeats the keys of the other changes, unless it is the only change.
+            let keys: Vec<&String> = former.values.keys().chain(&former.new).collect();
+            let is_shown = |key: &&String| *key != ASSIGNED || keys.len() == 1;
             let mut changes: Vec<String> =
-                former.values.keys().chain(&former.new).map(value).collect();
+                keys.iter().copied().filter(is_shown).map(value).collect();
             if former.roles != info.roles {
                 changes.push(format!("roles {}", info.roles.join(", ")));
             }
