@@ -200,12 +200,23 @@ impl Machine {
         if self.fits(&before, limit, claim, effects.own()) {
             return Ok(outcome);
         }
+        let stream = if let Claim::Topics { stream_of } = claim { stream_of } else { None };
+        self.roll_back(before, stream, effects);
+        Err(Rejection::StateLimit)
+    }
+
+    /// Undoes a refused command, and ends the update stream of the topic `stream`, whose later updates would leave a gap.
+    pub(super) fn roll_back(
+        &mut self,
+        before: Self,
+        stream: Option<TopicId>,
+        effects: &mut Effects<'_>,
+    ) {
         *self = before;
         effects.discard();
-        if let Claim::Topics { stream_of: Some(topic) } = claim {
+        if let Some(topic) = stream {
             self.topics.set_stream(topic, None);
         }
-        Err(Rejection::StateLimit)
     }
 
     /// Checks whether the limits on memory would let a session replace its will with this one.

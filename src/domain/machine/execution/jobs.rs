@@ -95,11 +95,7 @@ impl Machine {
             .try_for_each(|event| self.add_job(event, &authors, is_by_cluster, publisher, context));
         let (Err((reason, path)), Some(before)) = (added, before) else { return Ok(outcome) };
 
-        *self = before;
-        effects.discard();
-        if let Some(topic) = stream {
-            self.topics.set_stream(topic, None);
-        }
+        self.roll_back(before, stream, effects);
         let step = numbered(&steps).find(|(_, step)| step.path == path);
         step.map(|(step, _)| Outcome::StepRejected { step, reason }).ok_or(reason)
     }

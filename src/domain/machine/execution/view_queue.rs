@@ -38,11 +38,7 @@ impl Machine {
         if self.views.has_room_in_queue(effects.own()) {
             return Ok(outcome);
         }
-        *self = before;
-        effects.discard();
-        if let Some(topic) = stream {
-            self.topics.set_stream(topic, None);
-        }
+        self.roll_back(before, stream, effects);
         Err(Limit::ViewQueueBytes.exceeded().into())
     }
 }

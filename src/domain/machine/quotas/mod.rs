@@ -91,12 +91,8 @@ impl Machine {
         if (room.has_topic || !is_added) && growth <= room.bytes {
             return Ok(outcome);
         }
-        *self = before;
-        effects.discard();
         // The refusal that a local log stores names no stream, and the trial must lead to the same state.
-        if let Some(topic) = stream.filter(|_| !context.index.is_local()) {
-            self.topics.set_stream(topic, None);
-        }
+        self.roll_back(before, stream.filter(|_| !context.index.is_local()), effects);
         // The leader would propose a refused will again and again.
         let Some(publish) = will else { return Err(Rejection::QuotaExceeded) };
         self.sessions.take_due_will(publish.session, &publish.will, context.log_time_ms);

@@ -426,7 +426,8 @@ pub(super) async fn set_anonymous(
     apply(context, reader, statement.to_string(), patience).await
 }
 
-async fn apply(
+/// Applies a script to the rules on behalf of the reader.
+pub(super) async fn apply(
     context: &Arc<GatewayContext>,
     reader: &Reader,
     script: String,

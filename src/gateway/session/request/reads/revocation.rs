@@ -20,7 +20,7 @@ use quorate_domain::session::record::Session;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
 use quorate_protocol::read::security::{
-    ListedRevocation, REVOCATIONS_LISTED_MAX, Revocation, RevocationAction, SecurityChange,
+    ListedRevocation, REVOCATIONS_LISTED_MAX, Revocation, RevocationAction,
 };
 
 /// Sessions whose ends are proposed at the same time.
@@ -90,15 +90,7 @@ async fn carry_out(
     close_sessions(&context, principal.clone(), index, spared, patience).await?;
     if is_stored {
         let script = Statement::RemoveTokensOf(principal).to_string();
-        let change = SecurityChange {
-            id: 0,
-            script,
-            replaces: false,
-            expected: None,
-            check: false,
-            warns: None,
-        };
-        Box::pin(security::change(&context, &reader, &change, patience)).await?;
+        security::apply(&context, &reader, script, patience).await?;
     }
     Ok(answer)
 }
