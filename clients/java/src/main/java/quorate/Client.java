@@ -2,6 +2,7 @@ package quorate;
 
 import static java.util.Objects.requireNonNull;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -17,8 +18,8 @@ import quorate.protocol.Result;
  * A session with a Quorate cluster, made by {@link Quorate#connect()}. Any number of threads can share it.
  *
  * <p>Changes are applied once and in the order of the calls, also through a failover. A future completes when a quorum
- * has stored the change, or fails with a {@link QuorateException}. Callbacks and listeners may block. {@link Value#of}
- * converts each argument that is named {@code value}.
+ * has stored the change, or fails with a {@link QuorateException}. Callbacks and listeners may block. Each argument
+ * that is named {@code value} is converted as by {@link Value#of}, with the client's {@link Quorate#mapper mapper}.
  */
 public final class Client implements AutoCloseable {
     private final SessionGroup group;
@@ -56,12 +57,22 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Sets a topic. The result is its new version, or empty if it had this value.
+     * Sets a topic, and adds it if it is missing. The result is its new version, or empty if it had this value.
      *
-     * @param options conditions, {@code add}, {@code idempotencyKey} and {@code timeout}
+     * @param options conditions, {@code add} or {@code existing}, {@code idempotencyKey} and {@code timeout}
      */
     public CompletableFuture<Optional<Version>> set(String path, Object value, WriteOption... options) {
-        return writer.set(path, Value.of(value), options);
+        return writer.set(path, value, options);
+    }
+
+    /**
+     * Applies a JSON Patch (RFC 6902) to a JSON topic, as a whole or not at all. The result is that of {@link #set}.
+     *
+     * @param operations a list of maps or records, or the text of a JSON array
+     * @param options conditions, {@code idempotencyKey} and {@code timeout}
+     */
+    public CompletableFuture<Optional<Version>> patch(String path, Object operations, WriteOption... options) {
+        return writer.patch(path, operations, options);
     }
 
     /**
@@ -70,7 +81,7 @@ public final class Client implements AutoCloseable {
      * @param options {@code headers}, {@code idempotencyKey} and {@code timeout}
      */
     public CompletableFuture<Version> publish(String path, Object value, WriteOption... options) {
-        return writer.publish(path, Value.of(value), options);
+        return writer.publish(path, value, options);
     }
 
     /**
@@ -83,10 +94,23 @@ public final class Client implements AutoCloseable {
     }
 
     /**
+     * Sets or replaces the session's will: the value that an existing topic gets when the client has been disconnected
+     * for {@code delay}, or its session ends without {@link #close}. A renewed session sets the will again.
+     */
+    public CompletableFuture<?> setWill(String path, Object value, Duration delay) {
+        return writer.setWill(path, value, delay);
+    }
+
+    /** Deletes the session's will, if it has one. */
+    public CompletableFuture<?> clearWill() {
+        return writer.clearWill();
+    }
+
+    /**
      * Removes topics, and counts them. Many topics take several commands, which later calls and a close can overtake.
      */
     public CompletableFuture<Long> remove(String selector) {
-        return result(writer.remove(selector, null, 0));
+        return result(writer.remove(requireNonNull(selector, "the selector is null"), null, 0));
     }
 
     /** Reads one topic. The result is empty if it is missing, or this client may select but not read it. */
@@ -162,7 +186,15 @@ public final class Client implements AutoCloseable {
         return locks.tryLock(name, scope);
     }
 
-    /** Waits as a standby until only this session may update the topics at and below a path. */
+    /**
+     * Waits as a standby until only this session may update the topics at and below a path. The branch passes on as
+     * soon as the connection is lost.
+     */
+    public CompletableFuture<Lock> exclusiveWriter(String branch) {
+        return exclusiveWriter(branch, Lock.Scope.CONNECTION);
+    }
+
+    /** Waits until this session is the exclusive writer of a branch, with this scope. */
     public CompletableFuture<Lock> exclusiveWriter(String branch, Lock.Scope scope) {
         return lock("writer:" + Topic.canonical(branch), scope);
     }
@@ -188,6 +220,7 @@ public final class Client implements AutoCloseable {
      */
     public CompletableFuture<Registration> handleMissingTopics(
             String path, Consumer<MissingTopics> handler, String... properties) {
+        requireNonNull(handler, "the handler is null");
         return CallHandler.register(channel, Calls.MISSING_TOPICS, path, List.of(properties), (call, answer) -> {
             answer.accept("received");
             Feed.guarded(handler, MissingTopics.of(call));
@@ -196,6 +229,8 @@ public final class Client implements AutoCloseable {
 
     /** Serves as the authentication handler of this name. Several clients can serve one name. */
     public CompletableFuture<Registration> handleAuthentication(String name, AuthenticationHandler handler) {
+        requireNonNull(name, "the name is null");
+        requireNonNull(handler, "the handler is null");
         return Result.opening(
                 channel.threads,
                 channel.threads.blocking(() -> new Authenticator(channel, locks, name, handler).start()),

@@ -11,6 +11,7 @@ import org.jspecify.annotations.Nullable;
 import quorate.protocol.Channel;
 import quorate.protocol.Json;
 import quorate.protocol.Result;
+import quorate.protocol.Settings;
 
 /** A leased job of a work queue. The result of each report is false if the receipt is no longer valid. */
 public final class Job {
@@ -44,7 +45,10 @@ public final class Job {
 
     /** Returns the published value. */
     public Value value() {
-        return Value.received(fields.path("type").asText(), fields.path("value").asText("null"));
+        return Value.received(
+                Settings.of(channel).mapper(),
+                fields.path("type").asText(),
+                fields.path("value").asText("null"));
     }
 
     /** Returns whether the job reports the removal of its topic. */

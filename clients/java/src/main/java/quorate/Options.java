@@ -3,6 +3,7 @@ package quorate;
 import static java.util.Objects.requireNonNull;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
@@ -18,17 +19,19 @@ import quorate.protocol.Read;
 /** The options of one call. An option that the call would ignore is an error. */
 final class Options {
     private static final Duration TIMEOUT_MAX = Duration.ofDays(36_500);
+    private static final String NULL_OPTION = "an option or a condition is null: leave it out if it is not meant";
 
     record Named(String name, Object value) implements WriteOption, ReadOption, RequestOption {
         Named {
-            requireNonNull(value, name);
+            requireNonNull(value, () -> "the option " + name + " is null");
         }
     }
 
     private final Map<String, Object> values = new HashMap<>();
 
     Options(Object[] given, String... accepted) {
-        for (Object option : given) {
+        for (Object option : requireNonNull(given, NULL_OPTION)) {
+            requireNonNull(option, NULL_OPTION);
             Named named = option instanceof Named same ? same : new Named("condition", option);
             if (!Arrays.asList(accepted).contains(named.name())) {
                 throw new IllegalArgumentException("this call does not take the option " + named.name() + ", but only "
@@ -40,6 +43,9 @@ final class Options {
                 }
                 throw new IllegalArgumentException("the option " + named.name() + " is given twice");
             });
+        }
+        if (values.containsKey("add") && values.containsKey("existing")) {
+            throw new IllegalArgumentException("the options add and existing contradict each other");
         }
     }
 
@@ -78,13 +84,19 @@ final class Options {
     }
 
     @Nullable
-    Object constraint() {
-        return get("condition") instanceof Condition condition ? condition.nodes() : null;
+    Object constraint(ObjectMapper mapper) {
+        return get("condition") instanceof Condition condition ? condition.nodes(mapper) : null;
     }
 
-    @Nullable
-    Object specification(Value value) {
-        return get("add") == null ? null : Json.object("type", value.type().wire(), "properties", get("add"));
+    /** Returns the fields that a command and a step have for setting a value. */
+    Map<String, Object> setting(Value value) {
+        Map<String, Object> fields = Json.object("value", value.typed());
+        if (get("add") instanceof Map<?, ?> properties) {
+            fields.put("specification", Map.of("type", value.type().wire(), "properties", properties));
+        } else if (get("existing") == null) {
+            fields.put("specification", Map.of("type", value.type().wire()));
+        }
+        return fields;
     }
 
     CompletableFuture<Answer> write(Channel channel, Object command) {

@@ -1,5 +1,9 @@
 package quorate;
 
+import static java.util.Objects.requireNonNull;
+
+import com.fasterxml.jackson.core.JsonFactory;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.net.URI;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -26,7 +30,7 @@ import quorate.protocol.Threads;
  *
  * <pre>{@code
  * try (Client client = Quorate.builder().addresses("https://n1.example:7403").password("ann", secret).connect()) {
- *     client.set("plant/7/state", "on", WriteOption.add()).join();
+ *     client.set("plant/7/state", "on").join();
  * }
  * }</pre>
  */
@@ -39,6 +43,7 @@ public final class Quorate {
     private Duration timeout = Duration.ofSeconds(30);
     private long bufferBytes = Math.min(256 << 20, Runtime.getRuntime().maxMemory() / 4);
     private boolean renewsSession = true;
+    private ObjectMapper mapper = Value.DEFAULT_MAPPER;
     private Consumer<SessionState> listener = state -> {};
 
     private Quorate() {}
@@ -87,7 +92,7 @@ public final class Quorate {
 
     /** Uses this TLS context, for example for a client certificate. */
     public Quorate tls(SSLContext context) {
-        tls = context;
+        tls = requireNonNull(context, "the TLS context is null");
         return this;
     }
 
@@ -95,6 +100,20 @@ public final class Quorate {
     public Quorate property(String name, String value) {
         Json.write(Map.of(name, value));
         properties.put(name, value);
+        return this;
+    }
+
+    /**
+     * Converts the JSON values that the client writes and reads with this mapper, which is not changed. The default
+     * mapper knows {@code java.time} and {@code Optional}, keeps the digits of decimals, and ignores unknown fields.
+     */
+    public Quorate mapper(ObjectMapper own) {
+        String format = own.getFactory().getFormatName();
+        if (!JsonFactory.FORMAT_NAME_JSON.equals(format)) {
+            throw new IllegalArgumentException(
+                    "the mapper writes " + format + ", not JSON: pass its bytes as binary values instead");
+        }
+        mapper = own;
         return this;
     }
 
@@ -169,7 +188,8 @@ public final class Quorate {
                 Map.copyOf(properties),
                 timeout,
                 bufferBytes,
-                renewsSession);
+                renewsSession,
+                mapper);
         var group = new SessionGroup(settings, identity.copy(), listener);
         return Result.opening(
                 threads,

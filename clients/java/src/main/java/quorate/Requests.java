@@ -1,10 +1,12 @@
 package quorate;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.Objects.requireNonNull;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.Map;
@@ -19,6 +21,7 @@ import quorate.protocol.Failures;
 import quorate.protocol.Json;
 import quorate.protocol.Read;
 import quorate.protocol.Result;
+import quorate.protocol.Settings;
 import quorate.protocol.Threads;
 
 /** Requests between clients. A request is delivered at most once. */
@@ -30,7 +33,7 @@ public final class Requests {
     @FunctionalInterface
     public interface Handler {
         /**
-         * Returns the response, which {@link Value#of} converts, or a {@link CompletionStage} of the response.
+         * Returns the response, which is converted like any value, or a {@link CompletionStage} of the response.
          *
          * @throws Exception to reject the request. Only the message of a {@link Rejection} reaches the sender.
          */
@@ -50,9 +53,11 @@ public final class Requests {
     private static final int REASON_CHARS_MAX = 4_096;
 
     private final Channel channel;
+    private final ObjectMapper mapper;
 
     Requests(Channel channel) {
         this.channel = channel;
+        mapper = Settings.of(channel).mapper();
     }
 
     /** Sends a request to the handler of a path, and returns the response. */
@@ -61,9 +66,9 @@ public final class Requests {
         var query = Json.variant(
                 "request",
                 "path",
-                path,
+                requireNonNull(path, "the path is null"),
                 "value",
-                Value.of(value).typed(),
+                Value.of(mapper, value).typed(),
                 "session",
                 given.get("session"),
                 "spread",
@@ -71,13 +76,14 @@ public final class Requests {
         return Result.of(
                 channel.threads,
                 channel.reply(new Read(Read.Kind.REQUEST, query, given.timeout(channel))),
-                reply -> Value.received(Read.content(reply)));
+                reply -> Value.received(mapper, Read.content(reply)));
     }
 
     /** Sends a request to each connected session that matches a filter, and returns the responses by session ID. */
     public CompletableFuture<Map<String, CompletableFuture<Value>>> sendToAll(
             String filter, String path, Object value) {
-        Value typed = Value.of(value);
+        requireNonNull(filter, "the filter is null: pass \"all\" for every session");
+        Value typed = Value.of(mapper, value);
         return Result.of(
                 channel.threads,
                 channel.query(Json.variant("recipients", "path", path, "filter", filter)),
@@ -87,20 +93,22 @@ public final class Requests {
 
     /** Handles the requests to a path and the paths below it, with these properties of the senders' sessions. */
     public CompletableFuture<Registration> handle(String path, Handler handler, String... properties) {
+        requireNonNull(handler, "the handler is null");
         return CallHandler.register(
                 channel, Calls.REQUESTS, path, List.of(properties), (call, answer) -> serve(handler, call, answer));
     }
 
     /** Handles the requests at and below a path that are addressed to this client's session. */
     public CompletableFuture<Registration> handleAddressed(String path, Handler handler) {
+        requireNonNull(handler, "the handler is null");
         return CallHandler.register(
                 channel, Calls.SESSION_REQUESTS, path, List.of(), (call, answer) -> serve(handler, call, answer));
     }
 
-    private static void serve(Handler handler, JsonNode call, Consumer<Object> answer) {
+    private void serve(Handler handler, JsonNode call, Consumer<Object> answer) {
         var request = new Request(
                 call.path("path").asText(),
-                Value.received(call.path("value")),
+                Value.received(mapper, call.path("value")),
                 call.path("sender").asText(),
                 Json.texts(call.path("properties")));
         CompletionStage<?> response;
@@ -110,8 +118,8 @@ public final class Requests {
         } catch (Exception | Error error) {
             response = failedFuture(error);
         }
-        response.thenAccept(value -> answer.accept(
-                        Map.of("value", (value == null ? Value.none(TopicType.JSON) : Value.of(value)).typed())))
+        response.thenAccept(value -> answer.accept(Map.of(
+                        "value", (value == null ? Value.none(TopicType.JSON) : Value.of(mapper, value)).typed())))
                 .whenComplete((sent, error) -> {
                     if (error != null) {
                         answer.accept(Map.of("rejected", reason(request, Failures.cause(error))));

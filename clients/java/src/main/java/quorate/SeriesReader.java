@@ -13,6 +13,7 @@ import quorate.TimeSeries.Entry;
 import quorate.TimeSeries.Page;
 import quorate.protocol.Channel;
 import quorate.protocol.Json;
+import quorate.protocol.Settings;
 
 /** Reads ranges of a time series, which a node returns in parts from the newest to the oldest. */
 record SeriesReader(Channel channel, String path, Options options) {
@@ -91,13 +92,14 @@ record SeriesReader(Channel channel, String path, Options options) {
         return options.read(channel, Json.variant("time_series", "path", path, "query", query, "limit", limit));
     }
 
-    private static Entry entry(String type, JsonNode event) {
+    private Entry entry(String type, JsonNode event) {
         long sequence = event.path("sequence").asLong();
         return new Entry(
                 event.path("original").asLong(sequence),
                 sequence,
                 Instant.ofEpochMilli(event.path("timestamp_ms").asLong()),
                 event.path("author").asText(),
-                Value.received(type, event.path("value").asText("null")));
+                Value.received(
+                        Settings.of(channel).mapper(), type, event.path("value").asText("null")));
     }
 }

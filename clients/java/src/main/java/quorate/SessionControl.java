@@ -1,5 +1,6 @@
 package quorate;
 
+import static java.util.Objects.requireNonNull;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
@@ -9,12 +10,16 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
 import quorate.protocol.Channel;
 import quorate.protocol.Failures;
 import quorate.protocol.Json;
 import quorate.protocol.Result;
 
-/** Changes chosen sessions. Each result is the number of sessions that have changed. */
+/**
+ * Changes chosen sessions, or reads their properties. The result of a change is the number of sessions that have
+ * changed.
+ */
 public final class SessionControl {
     private static final int PAGE_SESSIONS_MAX = 1_000;
 
@@ -48,6 +53,12 @@ public final class SessionControl {
         return control(Json.variant("change", "remove_roles", List.copyOf(removed), "add_roles", List.copyOf(added)));
     }
 
+    /** Returns the properties of the sessions by session ID. A session that has ended is left out. */
+    public CompletableFuture<Map<String, Map<String, String>>> getProperties() {
+        return Result.of(channel.threads, read(), found -> found.stream()
+                .collect(Collectors.toMap(SessionInfo::id, SessionInfo::properties, (first, same) -> first)));
+    }
+
     /** Sets properties, and keeps the others. */
     public CompletableFuture<Integer> setProperties(Map<String, String> properties) {
         return control(Json.variant("change", "set", Map.copyOf(properties)));
@@ -55,7 +66,7 @@ public final class SessionControl {
 
     /** Sets a membership list, such as a user's rooms. */
     public CompletableFuture<Integer> setList(String property, Collection<String> elements) {
-        return setProperties(Map.of(property, Json.write(elements)));
+        return setProperties(Map.of(property, Json.write(List.copyOf(elements))));
     }
 
     /** Removes properties. */
@@ -72,12 +83,28 @@ public final class SessionControl {
 
     /** Subscribes the sessions to topics. */
     public CompletableFuture<Integer> subscribe(String selector) {
+        requireNonNull(selector, "the selector is null");
         return control(Json.variant("select", "scope", "", "selector", selector, "select", true));
     }
 
     /** Unsubscribes the sessions from topics, in all their scopes. */
     public CompletableFuture<Integer> unsubscribe(String selector) {
+        requireNonNull(selector, "the selector is null");
         return control(Json.variant("select", "selector", selector, "select", false));
+    }
+
+    private CompletableFuture<List<SessionInfo>> read() {
+        if (!filter.isEmpty()) {
+            return SessionList.read(channel, filter).thenApply(found -> found.sessions().stream()
+                    .filter(session -> !session.id().equals(channel.session.id()))
+                    .toList());
+        }
+        return chosen.get().thenCompose(ids -> {
+            var reads = ids.stream().map(id -> SessionList.find(channel, id)).toList();
+            return CompletableFuture.allOf(reads.toArray(CompletableFuture<?>[]::new))
+                    .thenApply(all ->
+                            reads.stream().flatMap(read -> read.join().stream()).toList());
+        });
     }
 
     private CompletableFuture<Integer> control(Object control) {

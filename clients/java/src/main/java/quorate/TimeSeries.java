@@ -7,6 +7,7 @@ import java.util.concurrent.CompletableFuture;
 import quorate.protocol.Channel;
 import quorate.protocol.Json;
 import quorate.protocol.Result;
+import quorate.protocol.Settings;
 
 /** The calls for a topic with the property {@code TIME_SERIES=true}. */
 public final class TimeSeries {
@@ -46,7 +47,7 @@ public final class TimeSeries {
                         "path",
                         path,
                         "value",
-                        Value.of(value).typed(),
+                        Value.of(Settings.of(channel).mapper(), value).typed(),
                         "timestamp_ms",
                         given.get("time")));
     }
@@ -62,7 +63,7 @@ public final class TimeSeries {
                         "original",
                         id,
                         "value",
-                        Value.of(value).typed()));
+                        Value.of(Settings.of(channel).mapper(), value).typed()));
     }
 
     /**

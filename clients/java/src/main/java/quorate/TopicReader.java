@@ -1,5 +1,6 @@
 package quorate;
 
+import static java.util.Objects.requireNonNull;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -12,14 +13,17 @@ import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
 import quorate.protocol.Channel;
 import quorate.protocol.Json;
+import quorate.protocol.Settings;
 
 /** Reads topics and histories page by page. */
 record TopicReader(Channel channel) {
     CompletableFuture<List<Topic>> fetch(String selector, ReadOption[] given) {
+        requireNonNull(selector, "the selector is null");
         return fetchFrom(selector, Options.ofRead(given, "limit"), null, new ArrayList<>());
     }
 
     CompletableFuture<History> history(String path, ReadOption[] given) {
+        requireNonNull(path, "the path is null");
         Options options = Options.ofRead(given, "limit", "from", "newestFirst");
         return historyFrom(path, options, options.get("from"), new ArrayList<>(), false);
     }
@@ -33,6 +37,8 @@ record TopicReader(Channel channel) {
                 selector,
                 "values",
                 0,
+                "properties",
+                true,
                 "from",
                 from,
                 "limit",
@@ -40,12 +46,15 @@ record TopicReader(Channel channel) {
         return options.read(channel, query).thenCompose(page -> {
             for (JsonNode row : page.path("rows")) {
                 var value = Value.received(
-                        row.path("type").asText(), row.path("value").asText("null"));
+                        Settings.of(channel).mapper(),
+                        row.path("type").asText(),
+                        row.path("value").asText("null"));
                 found.add(new Topic(
                         row.path("path").asText(),
                         value,
                         Optional.ofNullable(row.get("version")).map(Version::of),
-                        Json.texts(row.path("headers"))));
+                        Json.texts(row.path("headers")),
+                        Json.texts(row.path("properties"))));
             }
             if (!page.path("more").asBoolean() || page.path("rows").isEmpty() || found.size() >= limit) {
                 return completedFuture(found);
@@ -74,7 +83,9 @@ record TopicReader(Channel channel) {
         return options.read(channel, query).thenCompose(page -> {
             for (JsonNode row : page.path("values")) {
                 var value = Value.received(
-                        page.path("type").asText(), row.path("value").asText("null"));
+                        Settings.of(channel).mapper(),
+                        page.path("type").asText(),
+                        row.path("value").asText("null"));
                 found.add(new History.Revision(
                         Version.of(row.path("index")),
                         Instant.ofEpochMilli(row.path("wall_time_ms").asLong()),

@@ -2,31 +2,51 @@ package quorate;
 
 import static java.util.Objects.requireNonNull;
 
+import com.fasterxml.jackson.annotation.JsonRawValue;
+import com.fasterxml.jackson.annotation.JsonValue;
 import com.fasterxml.jackson.core.JsonParser;
 import com.fasterxml.jackson.core.JsonProcessingException;
+import com.fasterxml.jackson.core.type.TypeReference;
 import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.SerializationFeature;
+import com.fasterxml.jackson.databind.cfg.JsonNodeFeature;
+import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.databind.util.RawValue;
+import com.fasterxml.jackson.datatype.jdk8.Jdk8Module;
+import com.fasterxml.jackson.datatype.jsr310.JavaTimeModule;
 import java.io.IOException;
+import java.math.BigDecimal;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import org.jspecify.annotations.Nullable;
 import quorate.protocol.Json;
 
 /** An immutable value with its type. The conversions throw {@link IllegalStateException} if the value does not fit. */
 public final class Value {
-    private static final ObjectMapper MAPPER = new ObjectMapper()
-            .findAndRegisterModules()
+    static final ObjectMapper DEFAULT_MAPPER = JsonMapper.builder()
+            .addModules(new JavaTimeModule(), new Jdk8Module())
+            .findAndAddModules()
             .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS)
-            .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT);
+            .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
+            .disable(DeserializationFeature.ADJUST_DATES_TO_CONTEXT_TIME_ZONE)
+            .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
+            .disable(JsonNodeFeature.STRIP_TRAILING_BIGDECIMAL_ZEROES)
+            .build();
 
+    private static final Set<Class<?>> INTEGERS = Set.of(Long.class, long.class, Integer.class, int.class);
+    private static final Set<Class<?>> FRACTIONS = Set.of(Double.class, double.class, Float.class, float.class);
+
+    private final ObjectMapper mapper;
     private final TopicType type;
     private final String json;
 
-    private Value(TopicType type, String json) {
+    private Value(ObjectMapper mapper, TopicType type, String json) {
+        this.mapper = mapper;
         this.type = type;
         this.json = json;
     }
@@ -34,21 +54,22 @@ public final class Value {
     /**
      * Converts an object. A {@code String} is a string, {@code byte[]} is binary, a {@code Long}, {@code Integer},
      * {@code Short} or {@code Byte} is an int64, and a {@code Double} or {@code Float} is a double. Jackson writes
-     * everything else as JSON.
+     * everything else as JSON, with maps and sets in sorted order. This method uses the default mapper, whereas the
+     * calls of a client use {@link Quorate#mapper its own}.
      */
     public static Value of(Object value) {
-        requireNonNull(value, "the value is null: pass Value.none(type) to clear a topic");
-        if (value instanceof Value same) {
+        return of(DEFAULT_MAPPER, value);
+    }
+
+    static Value of(ObjectMapper mapper, Object value) {
+        if (checked(value) instanceof Value same) {
             return same;
         }
         if (value instanceof Optional<?> optional) {
-            return optional.map(Value::of).orElse(none(TopicType.JSON));
-        }
-        if (value instanceof CompletionStage) {
-            throw new IllegalArgumentException("the value is a future: pass its result, for example with join()");
+            return optional.map(present -> of(mapper, present)).orElse(none(TopicType.JSON));
         }
         if (value instanceof Long || value instanceof Integer || value instanceof Short || value instanceof Byte) {
-            return new Value(TopicType.INT64, value.toString());
+            return new Value(mapper, TopicType.INT64, value.toString());
         }
         TopicType type = value instanceof CharSequence
                 ? TopicType.STRING
@@ -56,17 +77,31 @@ public final class Value {
                         ? TopicType.BINARY
                         : value instanceof Double || value instanceof Float ? TopicType.DOUBLE : TopicType.JSON;
         try {
-            String text = MAPPER.writeValueAsString(value);
-            // A serializer can write raw text, which must not break the line of the protocol.
-            return type == TopicType.JSON ? json(text) : new Value(type, text);
-        } catch (JsonProcessingException error) {
-            throw new IllegalArgumentException("cannot write the value as JSON: " + error.getOriginalMessage(), error);
+            // The protocol fixes the form of the other types. A serializer can write raw text, which must not break the
+            // line of the protocol.
+            return type == TopicType.JSON
+                    ? json(OrderedJson.write(mapper, value))
+                    : new Value(mapper, type, DEFAULT_MAPPER.writeValueAsString(value));
+        } catch (IOException error) {
+            throw new IllegalArgumentException("cannot write the value as JSON: " + error.getMessage(), error);
         }
     }
 
-    /** Returns the JSON value with this text, for example from your own mapper. */
+    /** Refuses what a program passes as a value only by mistake. */
+    static Object checked(Object value) {
+        requireNonNull(value, "the value is null: pass Value.none(type) to clear a topic");
+        if (value instanceof CompletionStage) {
+            throw new IllegalArgumentException("the value is a future: pass its result, for example with join()");
+        }
+        if (value instanceof WriteOption) {
+            throw new IllegalArgumentException("the value is an option or a condition: pass the value before it");
+        }
+        return value;
+    }
+
+    /** Returns the JSON value with exactly this text. */
     public static Value json(String text) {
-        try (JsonParser parser = MAPPER.createParser(text)) {
+        try (JsonParser parser = DEFAULT_MAPPER.createParser(text)) {
             if (parser.nextToken() == null || parser.skipChildren().nextToken() != null) {
                 throw new IllegalArgumentException("the text must contain exactly one JSON value");
             }
@@ -74,7 +109,9 @@ public final class Value {
             throw new IllegalArgumentException("the text is not JSON: " + error.getMessage(), error);
         }
         return new Value(
-                TopicType.JSON, text.replace('\n', ' ').replace('\r', ' ').strip());
+                DEFAULT_MAPPER,
+                TopicType.JSON,
+                text.replace('\n', ' ').replace('\r', ' ').strip());
     }
 
     /** Returns the null value, which clears a topic of the type string, int64 or double. */
@@ -82,7 +119,7 @@ public final class Value {
         if (type == TopicType.BINARY) {
             throw new IllegalArgumentException("a binary topic has no null value: set an empty array");
         }
-        return new Value(type, "null");
+        return new Value(DEFAULT_MAPPER, requireNonNull(type, "the type is null"), "null");
     }
 
     /** Returns the type. */
@@ -95,19 +132,21 @@ public final class Value {
         return json.equals("null");
     }
 
-    /** Returns a string. */
+    /** Returns a string, which can also be a JSON string. */
     public String asString() {
-        return as(String.class);
+        return read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(String.class));
     }
 
-    /** Returns an integer. */
+    /** Returns a number of any type that is a whole number. */
     public long asLong() {
-        return type == TopicType.INT64 && !isNull() ? Long.parseLong(json) : as(Long.class);
+        return type == TopicType.INT64 && !isNull()
+                ? Long.parseLong(json)
+                : this.<Long>read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(Long.class));
     }
 
-    /** Returns a number. */
+    /** Returns a number of any type. A decimal number is rounded to the nearest double, but an int64 must fit. */
     public double asDouble() {
-        return as(Double.class);
+        return this.<Double>read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(Double.class));
     }
 
     /** Returns a copy of a binary value. */
@@ -115,28 +154,63 @@ public final class Value {
         if (type != TopicType.BINARY) {
             throw new IllegalStateException("the value has the type " + type + ", not BINARY");
         }
-        return as(byte[].class);
+        return read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(byte[].class));
     }
 
     /** Returns the JSON text. A binary value is a string in base64. */
+    @JsonValue
+    @JsonRawValue
     public String asJson() {
         return json;
     }
 
-    /** Converts the value with Jackson, for example to a record. Unknown fields are ignored. */
+    /** Converts the value with the mapper of the client that has received it, for example to a record. */
     public <T> T as(Class<T> target) {
+        return read(mapper, mapper.constructType(target));
+    }
+
+    /** Converts the value to a generic type, as in {@code as(new TypeReference<List<Order>>() {})}. */
+    public <T> T as(TypeReference<T> target) {
+        return read(mapper, mapper.constructType(target));
+    }
+
+    @SuppressWarnings("TypeParameterUnusedInFormals")
+    private <T> T read(ObjectMapper reader, JavaType target) {
         try {
-            T converted = isNull() ? null : MAPPER.readValue(json, target);
+            T converted = isNull() ? null : reader.readValue(textFor(target), target);
             if (converted == null) {
                 throw new IllegalStateException("the value is null: check isNull() first");
             }
             return converted;
         } catch (JsonProcessingException error) {
-            throw new IllegalStateException(
-                    "cannot read the " + type + " value as " + target.getSimpleName() + ": "
-                            + error.getOriginalMessage(),
-                    error);
+            throw misfit(target, error.getOriginalMessage(), error);
+        } catch (ArithmeticException | NumberFormatException error) {
+            throw misfit(target, "the number does not fit", error);
         }
+    }
+
+    /** Scalars convert as in a node: numbers if nothing is lost, but never text and numbers. */
+    private String textFor(JavaType target) {
+        Class<?> wanted = target.getRawClass();
+        boolean isText = json.startsWith("\"") && (type == TopicType.STRING || type == TopicType.JSON);
+        boolean isNumber = type == TopicType.DOUBLE || OrderedJson.isNumber(json);
+        if (wanted == String.class && !isText) {
+            throw misfit(target, "it is not text; asJson() returns the text of any value", null);
+        }
+        if ((INTEGERS.contains(wanted) || FRACTIONS.contains(wanted)) && !isNumber) {
+            throw misfit(target, "it is not a number", null);
+        }
+        if (FRACTIONS.contains(wanted)
+                && type == TopicType.INT64
+                && new BigDecimal(Double.parseDouble(json)).compareTo(new BigDecimal(json)) != 0) {
+            throw misfit(target, "the number would be rounded; use asLong()", null);
+        }
+        return INTEGERS.contains(wanted) ? Long.toString(new BigDecimal(json).longValueExact()) : json;
+    }
+
+    private IllegalStateException misfit(JavaType target, String reason, @Nullable Throwable cause) {
+        return new IllegalStateException(
+                "cannot read the " + type + " value as " + target.toCanonical() + ": " + reason, cause);
     }
 
     @Override
@@ -156,14 +230,18 @@ public final class Value {
     }
 
     /** A node sends a large integer as a string. */
-    static Value received(String wireType, String json) {
+    static Value received(ObjectMapper mapper, String wireType, String json) {
         TopicType type = TopicType.of(wireType);
-        return new Value(type, type == TopicType.INT64 ? json.replace("\"", "") : json.strip());
+        return new Value(mapper, type, type == TopicType.INT64 ? json.replace("\"", "") : json.strip());
     }
 
-    static Value received(JsonNode typed) {
+    static Value received(String wireType, String json) {
+        return received(DEFAULT_MAPPER, wireType, json);
+    }
+
+    static Value received(ObjectMapper mapper, JsonNode typed) {
         var value = Json.typed(typed);
-        return received(value.getKey(), value.getValue());
+        return received(mapper, value.getKey(), value.getValue());
     }
 
     Object bare() {

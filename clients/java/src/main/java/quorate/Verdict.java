@@ -1,5 +1,7 @@
 package quorate;
 
+import static java.util.Objects.requireNonNull;
+
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -26,7 +28,7 @@ public final class Verdict {
 
     /** Admits a client that has shown a token, as this principal and with these roles. */
     public static Verdict allowAs(String principal, String... roles) {
-        return new Verdict(null, principal, allow(roles).allowance);
+        return new Verdict(null, requireNonNull(principal, "the principal is null"), allow(roles).allowance);
     }
 
     /** Refuses the client without asking later handlers. The node logs the reason. */

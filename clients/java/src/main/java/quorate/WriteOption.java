@@ -6,9 +6,9 @@ import java.util.Map;
 
 /** An option of a change. A call throws {@link IllegalArgumentException} for an option that it does not take. */
 public sealed interface WriteOption permits Condition, Options.Named {
-    /** Adds a missing topic with the value's type and no properties. An existing topic must match. */
+    /** Adds a missing topic with the value's type and no properties, which is the default. */
     static WriteOption add() {
-        return add(Map.of());
+        return new Options.Named("add", true);
     }
 
     /** Adds a missing topic with the value's type and these properties. An existing topic must match. */
@@ -16,9 +16,9 @@ public sealed interface WriteOption permits Condition, Options.Named {
         return new Options.Named("add", Map.copyOf(properties));
     }
 
-    /** Makes {@link Step#set} fail with the code 301 if its topic is missing. */
-    static WriteOption withoutAdding() {
-        return new Options.Named("withoutAdding", true);
+    /** Fails with {@link QuorateException.NoSuchTopic} instead of adding a missing topic. */
+    static WriteOption existing() {
+        return new Options.Named("existing", true);
     }
 
     /** Makes a repeat of the change, even from another session, return the first answer without a second effect. */

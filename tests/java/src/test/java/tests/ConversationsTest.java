@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -73,7 +74,8 @@ class ConversationsTest extends ClusterCase {
                 Map.of(),
                 Duration.ofSeconds(60),
                 1 << 20,
-                false);
+                false,
+                new ObjectMapper());
         login = new Login(
                 new Session(settings, text.contains("program subscribes") ? inbox : null), Identity.anonymous());
         opened.addAll(List.of(threads::stop, nodes.get("n1")::stop, nodes.get("n2")::stop));

@@ -66,9 +66,9 @@ class ValuesTest extends ClusterCase {
         assertThrows(IllegalArgumentException.class, () -> Value.json("1}}\n{\"goodbye\":true"));
         assertThrows(IllegalArgumentException.class, () -> client.publish("bad", 1, Condition.missing()));
         assertThrows(IllegalArgumentException.class, () -> client.set("bad", client.get("bad")));
-        assertTrue(failure(QuorateException.NoSuchTopic.class, client.set("bad", 1))
+        assertTrue(failure(QuorateException.NoSuchTopic.class, client.set("bad", 1, WriteOption.existing()))
                 .getMessage()
-                .matches("cannot set bad.*WriteOption.add.*"));
+                .matches("cannot set bad.*"));
         failure(QuorateException.LimitReached.class, client.requests().send("bad", "x".repeat(1_500_000)));
         failure(QuorateException.LimitReached.class, client.set("bad", "é".repeat(1_500_000)));
         assertEquals(
@@ -94,7 +94,7 @@ class ValuesTest extends ClusterCase {
     @Test
     void aStepAddsItsTopicUnlessItMustNot() {
         Client client = open(admin());
-        var onlyExisting = List.of(Step.set("steps/new", 1, WriteOption.withoutAdding()));
+        var onlyExisting = List.of(Step.set("steps/new", 1, WriteOption.existing()));
         var refused = failure(QuorateException.class, client.transact(onlyExisting));
         assertEquals(301, refused.code());
         client.transact(List.of(Step.set("steps/new", 2))).join();

@@ -1,5 +1,6 @@
 package quorate.protocol;
 
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.time.Duration;
 import java.util.Map;
 
@@ -11,4 +12,10 @@ public record Settings(
         Map<String, String> properties,
         Duration timeout,
         long bufferBytes,
-        boolean renewsSession) {}
+        boolean renewsSession,
+        ObjectMapper mapper) {
+    /** Returns the settings of a channel's client. */
+    public static Settings of(Channel channel) {
+        return channel.session.settings;
+    }
+}
