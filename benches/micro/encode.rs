@@ -88,7 +88,7 @@ fn encode(criterion: &mut Criterion) {
             }
             let plain = (&Headers::none(), false);
             let value = black_box(Some(&value[..]));
-            put_value(&mut buffer, Position::START, true, TopicId(1), value, plain);
+            put_value(&mut buffer, Position::START, (true, false), TopicId(1), value, plain);
         });
     });
     group.finish();

@@ -51,7 +51,7 @@ pub struct Hello {
     #[n(7)]
     pub from: Option<StartFrom>,
     /// The features that the client supports beyond the first version, as bits: [`HEADERS`],
-    /// [`DELTAS`], [`LOCAL_LOGS`], [`CALLS`], [`LATER_VALUES`] and [`IDLE_HEARTBEATS`]. The bits
+    /// [`DELTAS`], [`LOCAL_LOGS`], [`CALLS`], [`LATER_VALUES`], [`IDLE_HEARTBEATS`] and [`SINGLE_MARKS`]. The bits
     /// [`CONTINUES`] and [`WHOLE_COMMANDS`] say how `from` is meant.
     #[n(8)]
     pub features: Option<u32>,
@@ -85,6 +85,8 @@ pub const WHOLE_COMMANDS: u32 = 1 << 7;
 pub const TEXT_DELTAS: u32 = 1 << 8;
 /// A client of the JSON protocol reads lines that continue in the next WebSocket message.
 pub const PIECES: u32 = 1 << 9;
+/// The client reads the flag *single* of values. Earlier native clients refuse a flag that they do not know.
+pub const SINGLE_MARKS: u32 = 1 << 10;
 /// The client reads deltas, and keeps the newest value of every topic.
 pub const DELTAS: u32 = 1 << 1;
 

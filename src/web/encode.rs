@@ -30,6 +30,7 @@ fn put_as_delta(buffer: &mut BytesMut, item: &Item<'_>) {
     let Item::Value {
         position,
         last,
+        single,
         topic,
         topic_type,
         value: Some(value),
@@ -44,7 +45,7 @@ fn put_as_delta(buffer: &mut BytesMut, item: &Item<'_>) {
         return put(buffer, item);
     };
     let _infallible = put_head(buffer, position, last).and_then(|()| {
-        write!(buffer, r#","t":"{}","d":"#, topic.0)?;
+        write!(buffer, r#","t":"{}"{},"d":"#, topic.0, mark(single))?;
         buffer.extend_from_slice(&delta);
         write!(buffer, r#","base":"{version}""#)?;
         put_headers(buffer, headers)?;
@@ -60,9 +61,19 @@ fn put(buffer: &mut BytesMut, item: &Item<'_>) {
 /// Appends an item without the end of its line.
 fn put_item(buffer: &mut BytesMut, item: &Item<'_>) -> fmt::Result {
     match *item {
-        Item::Value { position, last, topic, topic_type, value, headers, transient, .. } => {
+        Item::Value {
+            position,
+            last,
+            single,
+            topic,
+            topic_type,
+            value,
+            headers,
+            transient,
+            ..
+        } => {
             put_head(buffer, position, last)?;
-            write!(buffer, r#","t":"{}","v":"#, topic.0)?;
+            write!(buffer, r#","t":"{}"{},"v":"#, topic.0, mark(single))?;
             json::put_value(buffer, topic_type.code(), value);
             put_headers(buffer, headers)?;
             if transient { buffer.write_str(r#","transient":true"#) } else { Ok(()) }
@@ -121,6 +132,11 @@ fn put_item(buffer: &mut BytesMut, item: &Item<'_>) -> fmt::Result {
             write!(buffer, r#","lagged":{{"skipped":{skipped}}}"#)
         }
     }
+}
+
+/// The field `single`. It precedes the value, whose text clients keep as the base of deltas.
+fn mark(single: bool) -> &'static str {
+    if single { r#","single":true"# } else { "" }
 }
 
 /// Appends what every event begins with.
@@ -206,6 +222,7 @@ mod tests {
                 line(&Item::Value {
                     position,
                     last,
+                    single: false,
                     topic,
                     path: "",
                     topic_type,

@@ -21,6 +21,10 @@ pub enum Slot {
     NativeWithoutHeaders,
     /// The native protocol with values as deltas.
     NativeDeltas,
+    /// The native protocol with the flag *single*.
+    NativeMarked,
+    /// The native protocol with the flag *single*, and values as deltas.
+    NativeMarkedDeltas,
     /// The JSON protocol.
     Json,
     /// The JSON protocol with values as deltas.
@@ -62,6 +66,8 @@ pub enum Item<'a> {
         position: Position,
         /// No later event has the same index.
         last: bool,
+        /// Its command has several events but wrote only one topic, so a slow client may skip the value.
+        single: bool,
         topic: TopicId,
         /// The topic's own, also for a session that sees it at another one.
         path: &'a str,
@@ -221,6 +227,7 @@ impl<'a> Item<'a> {
             Effect::Value { topic, value, headers, transient, dealt } => Some(Self::Value {
                 position,
                 last,
+                single: false,
                 topic: topic.id,
                 path: topic.path.as_str(),
                 topic_type: topic.specification.topic_type(),
@@ -254,6 +261,15 @@ impl<'a> Item<'a> {
     pub fn renamed(mut self, renamed: Option<&'a TopicInfo>) -> Self {
         if let (Self::Subscribed { topic, .. }, Some(renamed)) = (&mut self, renamed) {
             *topic = renamed;
+        }
+        self
+    }
+
+    /// The same with the mark *single*, if it is a value.
+    #[must_use]
+    pub(super) fn marked(mut self, is_single: bool) -> Self {
+        if let Self::Value { single, .. } = &mut self {
+            *single = is_single;
         }
         self
     }

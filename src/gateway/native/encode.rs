@@ -10,10 +10,14 @@ use quorate_protocol::delivery::{self, BulkMessage, Event, EventMessage};
 use quorate_protocol::{ServerMessage, handshake};
 
 /// Items as frames of the native protocol.
-pub const NATIVE: Encoding = Encoding::new(Slot::Native, put);
+pub const NATIVE: Encoding = Encoding::new(Slot::Native, put::<false>);
 /// The same for clients that take deltas.
 const WITH_DELTAS: Encoding = NATIVE.with_deltas(&DELTAS);
-static DELTAS: Encoding = Encoding::new(Slot::NativeDeltas, put_as_delta);
+static DELTAS: Encoding = Encoding::new(Slot::NativeDeltas, put_as_delta::<false>);
+/// The same for clients that read the flag *single*.
+const MARKED: Encoding = Encoding::new(Slot::NativeMarked, put::<true>);
+const MARKED_WITH_DELTAS: Encoding = MARKED.with_deltas(&MARKED_DELTAS);
+static MARKED_DELTAS: Encoding = Encoding::new(Slot::NativeMarkedDeltas, put_as_delta::<true>);
 /// The same for clients of the first version.
 const WITHOUT_HEADERS: Encoding = Encoding::new(Slot::NativeWithoutHeaders, put_without_headers);
 
@@ -45,22 +49,39 @@ pub fn message_of(response: Response) -> Option<ServerMessage> {
 
 /// The encoding for a client that can read these features, see [`handshake`].
 pub(crate) fn encoding_for(features: u32) -> Encoding {
-    match features {
-        features if features & handshake::HEADERS == 0 => WITHOUT_HEADERS,
-        features if features & handshake::DELTAS == 0 => NATIVE,
-        _ => WITH_DELTAS,
+    let has = |feature: u32| features & feature != 0;
+    match (has(handshake::SINGLE_MARKS), has(handshake::DELTAS)) {
+        _ if !has(handshake::HEADERS) => WITHOUT_HEADERS,
+        (false, false) => NATIVE,
+        (false, true) => WITH_DELTAS,
+        (true, false) => MARKED,
+        (true, true) => MARKED_WITH_DELTAS,
     }
 }
 
-fn put_as_delta(buffer: &mut BytesMut, item: &Item<'_>) {
+fn put_as_delta<const MARKS: bool>(buffer: &mut BytesMut, item: &Item<'_>) {
     if let Item::Value {
-        position, last, topic, value: Some(value), headers, base: Some(base), ..
+        position,
+        last,
+        single,
+        topic,
+        value: Some(value),
+        headers,
+        base: Some(base),
+        ..
     } = *item
-        && delivery::put_delta(buffer, position, last, topic, base, (value, headers))
+        && delivery::put_delta(
+            buffer,
+            position,
+            (last, MARKS && single),
+            topic,
+            base,
+            (value, headers),
+        )
     {
         return;
     }
-    put(buffer, item);
+    put::<MARKS>(buffer, item);
 }
 
 fn put_without_headers(buffer: &mut BytesMut, item: &Item<'_>) {
@@ -68,21 +89,22 @@ fn put_without_headers(buffer: &mut BytesMut, item: &Item<'_>) {
     match *item {
         Item::Value { transient: true, .. } => {}
         Item::Value { position, last, topic, value, .. } => {
-            delivery::put_value(buffer, position, last, topic, value, (&none, false));
+            delivery::put_value(buffer, position, (last, false), topic, value, (&none, false));
         }
         Item::Current { version, topic, specification, value, .. } => {
             let value = (value, &none);
             delivery::put_item(buffer, version, topic.id, specification, &topic.path, value);
         }
-        _ => put(buffer, item),
+        _ => put::<false>(buffer, item),
     }
 }
 
-fn put(buffer: &mut BytesMut, item: &Item<'_>) {
+fn put<const MARKS: bool>(buffer: &mut BytesMut, item: &Item<'_>) {
     match *item {
         Item::Begin { lineage, after } => EventMessage::Begin { lineage, after }.put(buffer),
-        Item::Value { position, last, topic, value, headers, transient, .. } => {
-            delivery::put_value(buffer, position, last, topic, value, (headers, transient));
+        Item::Value { position, last, single, topic, value, headers, transient, .. } => {
+            let marks = (last, MARKS && single);
+            delivery::put_value(buffer, position, marks, topic, value, (headers, transient));
         }
         Item::Subscribed { position, last, topic } => {
             let specification = wire_specification(&topic.specification);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! event  = index u64 · ordinal u32 · flags u8 · …      flags: bit 0 last of its command, bit 1 null,
-//!                                                      bit 2 transient, bit 3 headers
+//!                                                      bit 2 transient, bit 3 headers, bit 4 single
 //! value  = event · topic id u64 · [headers] · bytes
 //! delta  = event · topic id u64 · base u64 · [headers] · bytes, see [`value_delta`](super::value_delta)
 //! item   = version u64 · flags u8 · topic id u64 · specification · path · [headers] · bytes
@@ -36,6 +36,7 @@ const LAST: u8 = 1;
 const NULL: u8 = 1 << 1;
 const TRANSIENT: u8 = 1 << 2;
 const HEADERS: u8 = 1 << 3;
+const SINGLE: u8 = 1 << 4;
 
 /// One frame of the event stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -296,6 +297,7 @@ impl Event {
     }
 
     fn decode(kind: u8, flags: u8, mut reader: FixedReader) -> Result<Self, DecodeError> {
+        let single = flags & SINGLE != 0;
         let event = match kind {
             kind::SUBSCRIBED => {
                 let (topic, specification, path) = take_topic(&mut reader)?;
@@ -312,13 +314,27 @@ impl Event {
                         None
                     }
                 };
-                return Ok(Self::Value(NewValue { topic, value, headers, transient, base: None }));
+                return Ok(Self::Value(NewValue {
+                    topic,
+                    value,
+                    headers,
+                    transient,
+                    base: None,
+                    single,
+                }));
             }
             kind::DELTA => {
                 let (topic, base) = (TopicId(reader.u64()?), Some(Index(reader.u64()?)));
                 let headers = take_headers(&mut reader, flags & HEADERS != 0)?;
                 let value = Some(reader.rest());
-                return Ok(Self::Value(NewValue { topic, value, headers, transient: false, base }));
+                return Ok(Self::Value(NewValue {
+                    topic,
+                    value,
+                    headers,
+                    transient: false,
+                    base,
+                    single,
+                }));
             }
             kind::UNSUBSCRIBED => Self::Unsubscribed {
                 topic: TopicId(reader.u64()?),
@@ -361,14 +377,15 @@ impl EventMessage {
                 put_position(body, *after);
             }),
             Self::Event { position, last, event: Event::Value(new) } => {
-                let NewValue { topic, value, headers, transient, base } = new;
-                let (position, last, topic, value) = (*position, *last, *topic, value.as_deref());
+                let NewValue { topic, value, headers, transient, base, single } = new;
+                let (position, marks) = (*position, (*last, *single));
+                let (topic, value) = (*topic, value.as_deref());
                 match *base {
                     Some(base) => {
                         let delta = value.unwrap_or_default();
-                        put_delta_frame(buffer, position, last, topic, base, delta, headers);
+                        put_delta_frame(buffer, position, marks, topic, base, delta, headers);
                     }
-                    None => put_value(buffer, position, last, topic, value, (headers, *transient)),
+                    None => put_value(buffer, position, marks, topic, value, (headers, *transient)),
                 }
             }
             Self::Event { position, last, event } => put_frame(buffer, event.kind(), |body| {
@@ -397,8 +414,8 @@ impl EventMessage {
         let position = reader.position()?;
         let flags = reader.u8()?;
         let legal = match kind {
-            kind::VALUE => LAST | NULL | TRANSIENT | HEADERS,
-            kind::DELTA => LAST | HEADERS,
+            kind::VALUE => LAST | NULL | TRANSIENT | HEADERS | SINGLE,
+            kind::DELTA => LAST | HEADERS | SINGLE,
             _ => LAST,
         };
         if flags & !legal != 0 {

@@ -266,6 +266,7 @@ mod tests {
         let value = Item::Value {
             position,
             last: true,
+            single: false,
             topic,
             path: "prices/gold",
             topic_type: TopicType::String,

@@ -331,6 +331,7 @@ mod tests {
         let value = |last| Item::Value {
             position: at(81),
             last,
+            single: false,
             topic: TOPIC,
             path: "prices/gold",
             topic_type: TopicType::Json,

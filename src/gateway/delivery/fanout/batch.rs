@@ -31,6 +31,8 @@ pub type Base = (Index, Bytes);
 pub enum BlockItem {
     /// What subscribers of the topic are sent.
     Event(u32),
+    /// The same for a value with the mark *single*.
+    Single(u32),
     /// The same for sessions that see the new topic at another path.
     Renamed(u32, Arc<TopicInfo>),
     /// What a listener is sent.
@@ -101,9 +103,11 @@ impl BlockItems {
     /// Whether the item of this number has the flag `last`.
     fn is_last(&self, item: usize) -> bool {
         match self.items.get(item) {
-            Some(BlockItem::Event(number) | BlockItem::Renamed(number, _)) => {
-                self.block.events.get(*number as usize).is_some_and(|event| event.last)
-            }
+            Some(
+                BlockItem::Event(number)
+                | BlockItem::Single(number)
+                | BlockItem::Renamed(number, _),
+            ) => self.block.events.get(*number as usize).is_some_and(|event| event.last),
             Some(BlockItem::Notification(..)) | None => false,
         }
     }
@@ -123,8 +127,9 @@ impl BlockItems {
     fn item<'a>(&'a self, item: &'a BlockItem) -> Option<Item<'a>> {
         let event = |number: u32| self.block.events.get(number as usize);
         match item {
-            BlockItem::Event(number) => {
-                let mut item = Item::of(event(*number)?)?;
+            BlockItem::Event(number) | BlockItem::Single(number) => {
+                let is_single = matches!(item, BlockItem::Single(_));
+                let mut item = Item::of(event(*number)?)?.marked(is_single);
                 if let (Item::Value { base, .. }, Some((version, value))) =
                     (&mut item, self.bases.get(number))
                 {

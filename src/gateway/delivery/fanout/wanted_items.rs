@@ -7,7 +7,7 @@ use crate::delivery::fanout::matching::GroupId;
 use crate::delivery::fanout::wake_queue::LARGE_ABOVE;
 use crate::delivery::fanout::{Changes, Fanout};
 use crate::delivery::item::notified_listeners;
-use crate::delivery::journal_cursor::conflation::is_stored;
+use crate::delivery::journal_cursor::conflation::{SingleMarks, is_stored};
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::specification::Conflation;
@@ -28,6 +28,7 @@ impl Fanout {
         let mut drafts: HashMap<GroupId, BatchDraft> = HashMap::default();
         let mut changed = Changes::default();
         let mut notification_bytes = 0;
+        let mut marks = SingleMarks::default();
         for (number, event) in (0..).zip(&block.events) {
             match &event.effect {
                 Effect::Session(session) => changed.sessions.push(Arc::clone(session)),
@@ -44,7 +45,12 @@ impl Fanout {
             if !self.places.is_empty() {
                 // Notifications come first: the item of the subscription may be the command's last.
                 self.notify(number, event, &mut items, &mut drafts, &mut notification_bytes);
-                self.deliver(number, event, topic, &mut items, &mut drafts);
+                // Reading the state would cost the fan-out a lock, so copies from a remote server count as written here.
+                let item = || match marks.has(event, block, |topic| !topic.is_reference()) {
+                    true => BlockItem::Single(number),
+                    false => BlockItem::Event(number),
+                };
+                self.deliver((number, item), event, topic, &mut items, &mut drafts);
             }
             if let Effect::TopicRemoved(topic) = &event.effect {
                 self.subscriber_index.forget(topic.id);
@@ -98,7 +104,7 @@ impl Fanout {
     /// Adds what subscribers of a topic are sent of its event.
     fn deliver(
         &mut self,
-        number: u32,
+        (number, item): (u32, impl FnOnce() -> BlockItem),
         event: &Event,
         topic: &TopicInfo,
         items: &mut Vec<BlockItem>,
@@ -113,7 +119,7 @@ impl Fanout {
         let members = groups.iter().filter_map(|group| self.groups.get(group)).map(Vec::len);
         let is_large = self.live() > LARGE_ABOVE && members.sum::<usize>() > LARGE_ABOVE;
         let shared = items.len();
-        items.push(BlockItem::Event(number));
+        items.push(item());
         for group in groups.iter().filter(|group| self.has_members(**group)) {
             let renamed = self.renamed(*group, &event.effect);
             let renamed = renamed.map(|topic| BlockItem::Renamed(number, topic));

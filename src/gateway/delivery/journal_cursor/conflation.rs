@@ -26,7 +26,11 @@ pub(crate) fn is_stored(effect: &Effect) -> bool {
 
 /// Whether a command may have written several topics, as a transaction does. The copies that views make in that command
 /// then belong together too. A block from another member can lack the beginning or the end of a command.
-fn may_be_transaction(command: Index, block: &Block, view: &Machine) -> bool {
+fn may_be_transaction(
+    command: Index,
+    block: &Block,
+    is_written: impl Fn(&TopicInfo) -> bool,
+) -> bool {
     let start = block.events.partition_point(|event| event.position.index < command);
     let mut first = None;
     for (ordinal, event) in (0..).zip(block.events.iter().skip(start)) {
@@ -34,7 +38,7 @@ fn may_be_transaction(command: Index, block: &Block, view: &Machine) -> bool {
             return true;
         }
         if let Some(topic) = event.effect.topic() {
-            if view.topics().is_written(topic) {
+            if is_written(topic) {
                 if *first.get_or_insert(topic.id) != topic.id {
                     return true;
                 }
@@ -48,6 +52,29 @@ fn may_be_transaction(command: Index, block: &Block, view: &Machine) -> bool {
         }
     }
     true
+}
+
+/// Finds the values that get the mark *single*, by which a client knows that they belong to no transaction. It remembers its
+/// answer for the newest command, which may have thousands of values.
+#[derive(Debug, Default)]
+pub(crate) struct SingleMarks(Option<(Index, bool)>);
+
+impl SingleMarks {
+    /// Whether the event gets the mark. The only event of a command needs none.
+    #[inline]
+    pub(crate) fn has(
+        &mut self,
+        event: &Event,
+        block: &Block,
+        is_written: impl Fn(&TopicInfo) -> bool,
+    ) -> bool {
+        if event.last && event.position.ordinal == 0 || !is_stored(&event.effect) {
+            return false;
+        }
+        let command = event.position.index;
+        self.0.take_if(|(known, _)| *known != command);
+        self.0.get_or_insert_with(|| (command, !may_be_transaction(command, block, is_written))).1
+    }
 }
 
 /// Decides on the value of an event. `unsubscribed` counts the topics that the session has lost during this read.
@@ -78,7 +105,7 @@ pub(super) fn conflate(
             let index = event.position.index;
             let is_replaced = is_stored(&event.effect)
                 && view.topic(topic.id).is_some_and(|now| now.version() > index)
-                && !may_be_transaction(index, block, view);
+                && !may_be_transaction(index, block, |topic| view.topics().is_written(topic));
             if is_replaced { Conflated::Skipped } else { Conflated::Sent }
         }
     }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
 use crate::delivery::item::{Item, notified_listeners};
-use crate::delivery::journal_cursor::conflation::{Conflated, conflate};
+use crate::delivery::journal_cursor::conflation::{Conflated, SingleMarks, conflate};
 use crate::delivery::journal_cursor::past_edits::PastEdits;
 use crate::delivery::journal_cursor::revocation::Revocation;
 use crate::delivery::journal_cursor::vanished::{Channel, Vanished};
@@ -45,6 +45,7 @@ pub(crate) struct JournalCursor {
     /// What the session may receive of the time before it was opened.
     pub(super) past: PastEdits,
     pub(super) revocation: Revocation,
+    marks: SingleMarks,
 }
 
 /// How far one read has come.
@@ -208,7 +209,9 @@ impl JournalCursor {
             Effect::TopicAdded(topic) => order.interest.renamed(topic),
             _ => None,
         };
-        put(write_buffer, Item::of(event).map(|item| item.renamed(renamed.as_ref())));
+        let is_single = self.marks.has(event, block, |topic| view.topics().is_written(topic));
+        let item = Item::of(event).map(|item| item.renamed(renamed.as_ref()).marked(is_single));
+        put(write_buffer, item);
     }
 
     /// Records that the client learns of a topic. True if an early change of interest could not introduce it.

@@ -24,6 +24,7 @@ pub fn item_of(message: &QueuedMessage) -> Item<'_> {
     Item::Value {
         position: message.position,
         last: false,
+        single: false,
         topic: TopicId::default(),
         path: message.path.as_str(),
         topic_type: message.topic_type,

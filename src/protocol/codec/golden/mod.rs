@@ -180,7 +180,7 @@ fn hostile_lengths_and_counts_are_refused() {
     assert_eq!(acknowledged(&[2]), Err(DecodeError::Field { field: "form" }));
 
     let mut value = vec![0; 21];
-    value[12] = 1 << 4;
+    value[12] = 1 << 5;
     let value = EventMessage::decode(kind::VALUE, Bytes::from(value));
     assert_eq!(value, Err(DecodeError::Field { field: "flags" }));
     let mut properties = vec![0; 9];
