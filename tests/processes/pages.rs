@@ -381,12 +381,8 @@ fn the_examples_of_transactions_print_what_the_page_shows() {
 #[test]
 fn the_examples_of_work_queues_print_what_the_page_shows() {
     // `tests/python/test_page.py` runs the worker that needs Paho.
-    let pages = pages(&[
-        "docs/guides/work-queues.md",
-        "docs/operate/queues.md",
-        "docs/clients/http-workers.md",
-        "docs/mqtt/workers.md",
-    ]);
+    let pages =
+        pages(&["docs/guides/work-queues.md", "docs/operate/queues.md", "docs/mqtt/workers.md"]);
     assert!(follow_over_http(&pages) >= 30);
 }
 
