@@ -58,11 +58,13 @@ final class Authenticator implements Registration {
     }
 
     private LockClaim newClaim() {
-        return locks.claim(
+        LockClaim next = locks.claim(
                 "authenticator:" + name + "@"
                         + Long.toHexString(ThreadLocalRandom.current().nextLong()),
                 Lock.Scope.CONNECTION,
                 true);
+        next.isObserved = true;
+        return next;
     }
 
     private void serve() {

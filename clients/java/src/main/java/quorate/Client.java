@@ -2,6 +2,8 @@ package quorate;
 
 import static java.util.Objects.requireNonNull;
 
+import com.fasterxml.jackson.core.type.TypeReference;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -9,10 +11,13 @@ import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 import quorate.protocol.Calls;
 import quorate.protocol.Channel;
 import quorate.protocol.Identity;
+import quorate.protocol.Login;
 import quorate.protocol.Result;
+import quorate.protocol.Threads;
 
 /**
  * A session with a Quorate cluster, made by {@link Quorate#connect()}. Any number of threads can share it.
@@ -22,21 +27,47 @@ import quorate.protocol.Result;
  * that is named {@code value} is converted as by {@link Value#of}, with the client's {@link Quorate#mapper mapper}.
  */
 public final class Client implements AutoCloseable {
-    private final SessionGroup group;
+    private final Login login;
     private final Channel channel;
     private final TopicWriter writer;
     private final TopicReader reader;
     private final Locks locks;
+    private final EventSource source;
+    private final CompletableFuture<?> stopped;
+    private CompletableFuture<?> reported = CompletableFuture.completedFuture(true);
+    /** Whether the program learns by itself that the session has ended. */
+    private volatile boolean isObserved;
 
-    Client(SessionGroup group) {
-        this.group = group;
-        channel = group.main.channel;
+    Client(Login login, @Nullable Consumer<SessionState> listener) {
+        this.login = login;
+        channel = login.channel;
+        source = new EventSource(channel);
         writer = new TopicWriter(channel);
         reader = new TopicReader(channel);
         locks = new Locks(channel);
+        if (listener != null) {
+            isObserved = true;
+            channel.session.observers.add(state ->
+                    reported = reported.thenRunAsync(() -> Feed.guarded(listener, state), channel.threads::onWorker));
+        }
+        stopped = channel.session
+                .ended
+                .exceptionally(error -> false)
+                .thenRun(() -> channel.threads.onLoop(channel.threads::stop));
     }
 
-    /** Returns the ID of the client's own session. Each subscription has a further session. */
+    /** Blocks until the first session is open. */
+    Client open() {
+        login.open();
+        channel.session.ended.whenComplete((closed, error) -> {
+            if (error != null && !isObserved) {
+                Threads.LOG.log(Level.WARNING, "session {0} has ended: {1}", sessionId(), error.getMessage());
+            }
+        });
+        return this;
+    }
+
+    /** Returns the ID of the client's session, which changes when the session is renewed. */
     public String sessionId() {
         return channel.session.id();
     }
@@ -139,28 +170,64 @@ public final class Client implements AutoCloseable {
 
     /**
      * Subscribes to the current values and every later change. The future completes when the current values are
-     * buffered.
+     * buffered. All subscriptions share the client's session, which can have 1,024.
+     *
+     * @throws IllegalArgumentException if the selector has the wildcards of MQTT
      */
     public CompletableFuture<Feed<Event>> subscribe(String selector) {
-        return Feed.open(channel.threads, () -> new EventSource(group, selector, false));
+        return source.subscribe(selector, null);
     }
 
     /** Subscribes, and passes the events to a listener as {@link Feed#listen} does. */
     public CompletableFuture<Feed<Event>> subscribe(String selector, Consumer<? super Event> listener) {
-        requireNonNull(listener, "the listener is null");
-        CompletableFuture<Feed<Event>> opening = subscribe(selector);
-        opening.thenAccept(feed -> feed.listen(listener));
-        return opening;
+        return source.subscribe(selector, requireNonNull(listener, "the listener is null"));
+    }
+
+    /**
+     * Subscribes, and passes each value to a listener as by {@link Value#as(Class)}. A misfit is logged and skipped.
+     */
+    public <T> CompletableFuture<Feed<Event>> subscribe(
+            String selector, Class<T> type, TopicListener<? super T> listener) {
+        requireNonNull(type, "the type is null");
+        return subscribe(selector, new TypedValues<T>(value -> value.as(type), listener));
+    }
+
+    /** Subscribes, and passes each value to a listener as a generic type. */
+    public <T> CompletableFuture<Feed<Event>> subscribe(
+            String selector, TypeReference<T> type, TopicListener<? super T> listener) {
+        requireNonNull(type, "the type is null");
+        return subscribe(selector, new TypedValues<T>(value -> value.as(type), listener));
     }
 
     /** Subscribes to batches: first all current values, and then the events of each command, such as a transaction. */
     public CompletableFuture<Feed<List<Event>>> subscribeBatches(String selector) {
-        return Feed.open(channel.threads, () -> new EventSource(group, selector, true).batches());
+        return source.subscribeBatches(selector);
+    }
+
+    /**
+     * Returns all events of the session, each once, beginning with the topics that it has. This includes the topics
+     * that a control client has subscribed it to. It subscribes to nothing.
+     */
+    public Feed<Event> events() {
+        return source.events();
+    }
+
+    /** Returns the same events as {@link #events}, in batches. A transaction is one batch across all subscriptions. */
+    public Feed<List<Event>> batches() {
+        return source.batches();
+    }
+
+    /**
+     * Returns the events of the topics that a control client has subscribed the session to, and that no subscription of
+     * this client matches. If one matches later, the topic is unsubscribed here with the reason {@code subscription}.
+     */
+    public Feed<Event> fallback() {
+        return source.fallback();
     }
 
     /** Returns the calls for the time series at a path. */
     public TimeSeries series(String path) {
-        return new TimeSeries(group, Topic.canonical(path));
+        return new TimeSeries(channel, Topic.canonical(path));
     }
 
     /** Waits for a lock that is held until its release, or until the session ends. */
@@ -211,7 +278,7 @@ public final class Client implements AutoCloseable {
 
     /** Returns the calls that list, watch and control the sessions of the cluster. */
     public Sessions sessions() {
-        return new Sessions(group);
+        return new Sessions(channel);
     }
 
     /**
@@ -243,28 +310,36 @@ public final class Client implements AutoCloseable {
      * @throws QuorateException if the login is refused. If a timeout leaves the user unknown, the client ends.
      */
     public void reauthenticate(String principal, String password) {
-        group.reauthenticate(Identity.password(principal, password));
+        login.change(Identity.password(principal, password));
     }
 
     /** Changes to the user of another source of tokens, as {@link #reauthenticate(String, String)} does. */
     public void reauthenticate(Callable<String> tokens) {
-        group.reauthenticate(Identity.token(tokens, true));
+        login.change(Identity.token(tokens, true));
     }
 
     /**
      * Completes after {@link #close}, and fails if the client ends for another reason, such as a close by an operator.
      */
     public CompletableFuture<?> closed() {
+        isObserved = true;
         return result(channel.session.ended.copy());
     }
 
     /**
-     * Waits for the outstanding changes, until no answer has come for 5 s. Then it ends the sessions, locks, handlers
-     * and threads.
+     * Waits for the outstanding changes, until no answer has come for 5 s. Then it ends the session, feeds, locks,
+     * handlers and threads.
      */
     @Override
     public void close() {
-        group.close();
+        channel.controls.sent().join();
+        channel.session.close(null);
+        stopped.join();
+        try {
+            channel.threads.awaitEnd();
+        } catch (InterruptedException interrupted) {
+            Thread.currentThread().interrupt();
+        }
     }
 
     private <T> CompletableFuture<T> result(CompletableFuture<T> operation) {

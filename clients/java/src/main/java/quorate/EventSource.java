@@ -1,84 +1,105 @@
 package quorate;
 
-import java.util.ArrayList;
+import static java.util.Objects.requireNonNull;
+
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 import quorate.protocol.Channel;
 import quorate.protocol.Delivery;
-import quorate.protocol.Inbox;
+import quorate.protocol.Json;
+import quorate.protocol.KnownTopic;
+import quorate.protocol.Selector;
 import quorate.protocol.Session;
+import quorate.protocol.Settings;
+import quorate.protocol.Subscription;
 
-/** The events of one subscription. */
-final class EventSource implements Source<Event> {
-    private record BatchEnd() implements Event {}
+/** Opens feeds of a session's events. */
+final class EventSource {
+    private final Session session;
+    private final ObjectMapper mapper;
 
-    private final Inbox inbox;
-    final Channel channel;
-
-    EventSource(SessionGroup group, String selector, boolean marksBatches) {
-        inbox = new Inbox(group.settings.bufferBytes(), marksBatches);
-        channel = group.subscribe(selector, inbox);
+    EventSource(Channel channel) {
+        session = channel.session;
+        mapper = Settings.of(channel).mapper();
     }
 
-    @Override
-    public @Nullable Event next() throws InterruptedException {
-        Delivery event = inbox.take();
-        if (event == null) {
-            return null;
+    /** A listener is set before the first event, so that it has its place in the order of all feeds. */
+    CompletableFuture<Feed<Event>> subscribe(String selector, @Nullable Consumer<? super Event> listener) {
+        return select(selector, false, this::single, feed -> {
+            if (listener != null) {
+                feed.listen(listener);
+            }
+        });
+    }
+
+    CompletableFuture<Feed<List<Event>>> subscribeBatches(String selector) {
+        return select(selector, true, this::batch, feed -> {});
+    }
+
+    Feed<Event> events() {
+        return watch(false, false, this::single);
+    }
+
+    Feed<List<Event>> batches() {
+        return watch(true, false, this::batch);
+    }
+
+    Feed<Event> fallback() {
+        return watch(false, true, this::single);
+    }
+
+    Event single(List<Delivery> events) {
+        return event(events.get(0));
+    }
+
+    private <T> CompletableFuture<Feed<T>> select(
+            String text, boolean isBatched, Function<List<Delivery>, @Nullable T> convert, Consumer<Feed<T>> prepare) {
+        Selector.refuseWildcards(requireNonNull(text, "the selector is null"));
+        Subscription subscription;
+        try {
+            Json.write(text);
+            subscription = new Subscription(session, new Selector(text), isBatched);
+        } catch (QuorateException invalid) {
+            return CompletableFuture.failedFuture(invalid);
         }
+        var feed = new Feed<T>(session, subscription.inbox, convert);
+        var opening = feed.after(subscription.opened);
+        prepare.accept(feed);
+        session.subscriptions.select(subscription);
+        return opening;
+    }
+
+    private <T> Feed<T> watch(boolean isBatched, boolean isFallback, Function<List<Delivery>, @Nullable T> convert) {
+        var watcher = new Subscription(session, null, isBatched);
+        session.subscriptions.watch(watcher, isFallback);
+        return new Feed<>(session, watcher.inbox, convert);
+    }
+
+    private List<Event> batch(List<Delivery> events) {
+        return events.stream().map(this::event).toList();
+    }
+
+    private Event event(Delivery event) {
+        KnownTopic topic = event.topic();
         return switch (event.kind()) {
             case INITIAL_VALUE, VALUE, MESSAGE ->
                 new Event.Update(
-                        event.path(),
-                        Value.received(event.detail(), event.value().expand()),
+                        topic.path,
+                        Value.received(mapper, topic.type, event.text()),
                         Version.of(event.position()),
                         event.headers(),
                         event.kind() == Delivery.Kind.INITIAL_VALUE,
-                        event.kind() == Delivery.Kind.MESSAGE);
-            case SUBSCRIBED -> new Event.Subscribed(event.path(), TopicType.of(event.detail()));
-            case UNSUBSCRIBED -> new Event.Unsubscribed(event.path(), event.detail());
+                        event.kind() == Delivery.Kind.MESSAGE,
+                        requireNonNull(event.position().text()));
+            case SUBSCRIBED -> new Event.Subscribed(topic.path, TopicType.of(topic.type), topic.properties);
+            case UNSUBSCRIBED -> new Event.Unsubscribed(topic.path, event.text());
             case CURRENT -> new Event.Current();
-            case RESET -> new Event.Reset(event.detail());
-            case LAGGED -> new Event.Lagged(Long.parseLong(event.detail()));
-            case BATCH_END -> new BatchEnd();
+            case RESET -> new Event.Reset(event.text());
+            case LAGGED -> new Event.Lagged(Long.parseLong(event.text()));
         };
-    }
-
-    @Override
-    public Session session() {
-        return channel.session;
-    }
-
-    @Override
-    public void close() {
-        channel.session.close(null);
-    }
-
-    Source<List<Event>> batches() {
-        return new Batches(this);
-    }
-
-    private record Batches(EventSource events) implements Source<List<Event>> {
-        @Override
-        public @Nullable List<Event> next() throws InterruptedException {
-            var batch = new ArrayList<Event>();
-            for (Event event = events.next(); event != null; event = events.next()) {
-                if (event instanceof BatchEnd) {
-                    return batch;
-                }
-                batch.add(event);
-            }
-            return null;
-        }
-
-        @Override
-        public Session session() {
-            return events.session();
-        }
-
-        @Override
-        public void close() {
-            events.close();
-        }
     }
 }

@@ -7,36 +7,33 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Flow;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
-import java.util.function.Supplier;
+import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
-import quorate.protocol.Failures;
+import quorate.protocol.Inbox;
 import quorate.protocol.Result;
+import quorate.protocol.Session;
 import quorate.protocol.Threads;
 
 /**
- * Items for one listener or one {@link Flow.Subscriber}, which receives them in order on a thread of this feed. While
- * it is slow, the node holds further items back. Other feeds are not affected.
+ * Items for one listener or one {@link Flow.Subscriber}, which receives them one at a time and in order.
+ *
+ * <p>The listeners of a client's feeds take turns, in the order of the session's events. One that is slow or blocks
+ * leaves that order, and runs beside the others until it has caught up. Close a feed that you do not read: if too many
+ * of its events may not be skipped, the client's other feeds wait for it.
  */
 public final class Feed<T> implements Flow.Publisher<T>, Registration {
-    private final Source<T> source;
-    private final Threads threads;
+    private final Session session;
+    private final Inbox<?> inbox;
+    private final Consumer<Inbox.Receiver<T>> start;
     private final AtomicBoolean isTaken = new AtomicBoolean();
-    private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
-    private final Demand demand = new Demand();
+    /** Until then, a failure reaches the program through the future of the feed. */
+    private volatile CompletableFuture<?> opened = CompletableFuture.completedFuture(true);
 
-    private Feed(Source<T> source) {
-        this.source = source;
-        threads = source.session().threads();
-        CompletableFuture.anyOf(source.session().ended, ended).whenComplete((done, error) -> {
-            if (error == null || !isTaken.get()) {
-                end(error);
-            }
-            demand.expire();
-        });
-    }
-
-    static <T> CompletableFuture<Feed<T>> open(Threads threads, Supplier<Source<T>> opening) {
-        return Result.opening(threads, threads.blocking(() -> new Feed<>(opening.get())), Feed::close);
+    /** {@code convert} runs in the listener's turn. It returns null to skip an item, and throws to end the feed. */
+    <S> Feed(Session session, Inbox<S> inbox, Function<S, @Nullable T> convert) {
+        this.session = session;
+        this.inbox = inbox;
+        start = receiver -> inbox.start(new Converter<>(inbox, convert, receiver));
     }
 
     static <T> void guarded(Consumer<? super T> listener, T item) {
@@ -47,9 +44,21 @@ public final class Feed<T> implements Flow.Publisher<T>, Registration {
         }
     }
 
-    /** Returns the ID of the session that delivers the items. */
+    /** Returns this feed once it is open. It is closed if that fails, or the program stops waiting. */
+    CompletableFuture<Feed<T>> after(CompletableFuture<?> opening) {
+        opened = opening;
+        CompletableFuture<Feed<T>> result = Result.of(session.threads(), opening.copy(), done -> this);
+        result.whenComplete((given, error) -> {
+            if (!equals(given)) {
+                close();
+            }
+        });
+        return result;
+    }
+
+    /** Returns the ID of the client's session. */
     public String sessionId() {
-        return source.session().id();
+        return session.id();
     }
 
     /**
@@ -58,14 +67,23 @@ public final class Feed<T> implements Flow.Publisher<T>, Registration {
      * @throws IllegalStateException if the feed has a listener or a subscriber
      */
     public Feed<T> listen(Consumer<? super T> listener) {
-        requireNonNull(listener);
+        requireNonNull(listener, "the listener is null");
         if (isTaken.getAndSet(true)) {
             throw taken();
         }
-        threads.onWorker(() -> {
-            Throwable error = pump(item -> guarded(listener, item), false);
-            if (error != null) {
-                Threads.LOG.log(Level.WARNING, "a feed of session " + sessionId() + " has ended", error);
+        inbox.request(Long.MAX_VALUE);
+        start.accept(new Inbox.Receiver<>() {
+            @Override
+            public void accept(T item) {
+                guarded(listener, item);
+            }
+
+            @Override
+            public void end(@Nullable Throwable failure) {
+                // The end of the session is reported once, and not for each of its feeds.
+                if (failure != null && !opened.isCompletedExceptionally() && !session.isClosing()) {
+                    Threads.LOG.log(Level.WARNING, "a feed of session " + sessionId() + " has ended", failure);
+                }
             }
         });
         return this;
@@ -80,71 +98,61 @@ public final class Feed<T> implements Flow.Publisher<T>, Registration {
             subscriber.onError(taken());
             return;
         }
+        var demand = new Demand(subscriber);
         demand.signal(() -> subscriber.onSubscribe(demand));
-        threads.onWorker(() -> {
-            Throwable error = pump(item -> demand.signal(() -> subscriber.onNext(item)), true);
-            if (demand.isCancelled) {
-                return;
-            }
-            if (error == null) {
-                subscriber.onComplete();
-            } else {
-                subscriber.onError(error);
-            }
-        });
+        start.accept(demand);
     }
 
     @Override
     public CompletableFuture<?> closed() {
-        return Result.of(threads, ended.copy());
+        return Result.of(session.threads(), inbox.ended.copy());
     }
 
     @Override
     public void close() {
-        end(null);
-    }
-
-    /** Returns the failure that has ended the feed. */
-    private @Nullable Throwable pump(Consumer<T> receiver, boolean needsDemand) {
-        try {
-            for (T item = source.next();
-                    item != null && (!needsDemand || demand.take()) && !ended.isDone();
-                    item = source.next()) {
-                receiver.accept(item);
-            }
-            // This throws the failure of a session that has ended while nothing was requested.
-            source.session().ended.getNow(true);
-            end(null);
-        } catch (InterruptedException | RuntimeException | Error error) {
-            end(error);
-        }
-        return ended.handle((done, error) -> error).join();
-    }
-
-    private void end(@Nullable Throwable error) {
-        if (error == null ? ended.complete(true) : ended.completeExceptionally(Failures.cause(error))) {
-            source.close();
-        }
+        inbox.close(null);
     }
 
     private static IllegalStateException taken() {
         return new IllegalStateException("the feed already has a listener or a subscriber: open another feed");
     }
 
-    private final class Demand implements Flow.Subscription {
+    private record Converter<S, T>(Inbox<S> inbox, Function<S, @Nullable T> convert, Inbox.Receiver<T> receiver)
+            implements Inbox.Receiver<S> {
+        @Override
+        public void accept(S item) {
+            try {
+                T converted = convert.apply(item);
+                if (converted == null) {
+                    inbox.request(1);
+                } else if (!inbox.ended.isDone()) {
+                    receiver.accept(converted);
+                }
+            } catch (RuntimeException | Error error) {
+                inbox.close(error);
+            }
+        }
+
+        @Override
+        public void end(@Nullable Throwable failure) {
+            receiver.end(failure);
+        }
+    }
+
+    private final class Demand implements Flow.Subscription, Inbox.Receiver<T> {
+        private final Flow.Subscriber<? super T> subscriber;
         private volatile boolean isCancelled;
-        private boolean isOver;
-        private long requested;
+
+        Demand(Flow.Subscriber<? super T> subscriber) {
+            this.subscriber = subscriber;
+        }
 
         @Override
         public void request(long count) {
             if (count <= 0) {
-                end(new IllegalArgumentException("a subscriber must request at least one item (rule 3.9)"));
-                return;
-            }
-            synchronized (this) {
-                requested += Math.min(count, Long.MAX_VALUE - requested);
-                notifyAll();
+                inbox.close(new IllegalArgumentException("a subscriber must request at least one item (rule 3.9)"));
+            } else {
+                inbox.request(count);
             }
         }
 
@@ -152,6 +160,18 @@ public final class Feed<T> implements Flow.Publisher<T>, Registration {
         public void cancel() {
             isCancelled = true;
             close();
+        }
+
+        @Override
+        public void accept(T item) {
+            signal(() -> subscriber.onNext(item));
+        }
+
+        @Override
+        public void end(@Nullable Throwable failure) {
+            if (!isCancelled) {
+                signal(failure == null ? subscriber::onComplete : () -> subscriber.onError(failure));
+            }
         }
 
         /** An exception of the subscriber counts as a cancellation (rule 2.13). */
@@ -162,18 +182,6 @@ public final class Feed<T> implements Flow.Publisher<T>, Registration {
                 Threads.LOG.log(Level.ERROR, "a subscriber has thrown an exception", error);
                 cancel();
             }
-        }
-
-        synchronized void expire() {
-            isOver = true;
-            notifyAll();
-        }
-
-        synchronized boolean take() throws InterruptedException {
-            while (requested == 0 && !isOver) {
-                wait();
-            }
-            return requested-- > 0;
         }
     }
 

@@ -49,11 +49,13 @@ public final class Lock implements AutoCloseable {
      * release.
      */
     public CompletableFuture<?> lost() {
+        claim.isObserved = true;
         return Result.of(channel.threads, claim.lost.copy());
     }
 
     /** Returns whether the client has noticed the loss of the lock. */
     public boolean isLost() {
+        claim.isObserved = true;
         return claim.lost.isDone() && !claim.lost.isCancelled();
     }
 

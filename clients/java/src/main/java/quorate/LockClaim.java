@@ -4,12 +4,14 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.util.RawValue;
+import java.lang.System.Logger.Level;
 import java.util.Locale;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import quorate.protocol.Channel;
 import quorate.protocol.Json;
+import quorate.protocol.Threads;
 
 /** One caller's place at a lock, as its holder or in its queue. The loop owns its state. */
 final class LockClaim {
@@ -17,6 +19,8 @@ final class LockClaim {
     final CompletableFuture<Optional<Lock>> acquired = new CompletableFuture<>();
     final CompletableFuture<Boolean> lost = new CompletableFuture<>();
     final CompletableFuture<Boolean> released = new CompletableFuture<>();
+    /** Whether the holder asks about the loss of the lock. Otherwise a loss is logged. */
+    volatile boolean isObserved;
 
     private final Channel channel;
     private final Lock.Scope scope;
@@ -110,6 +114,13 @@ final class LockClaim {
         if (endsSession || (state == SessionState.DISCONNECTED && scope == Lock.Scope.CONNECTION)) {
             isInterrupted = true;
             if (isHeld) {
+                if (!isObserved && state != SessionState.CLOSED) {
+                    Threads.LOG.log(
+                            Level.WARNING,
+                            "the lock {0} is lost with its {1}",
+                            name,
+                            endsSession ? "session" : "connection");
+                }
                 lost.complete(true);
                 end(!endsSession);
             }

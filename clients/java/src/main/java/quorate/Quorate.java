@@ -21,7 +21,10 @@ import quorate.protocol.Addresses;
 import quorate.protocol.Failures;
 import quorate.protocol.Identity;
 import quorate.protocol.Json;
+import quorate.protocol.Login;
+import quorate.protocol.Position;
 import quorate.protocol.Result;
+import quorate.protocol.Session;
 import quorate.protocol.Settings;
 import quorate.protocol.Threads;
 
@@ -44,7 +47,8 @@ public final class Quorate {
     private long bufferBytes = Math.min(256 << 20, Runtime.getRuntime().maxMemory() / 4);
     private boolean renewsSession = true;
     private ObjectMapper mapper = Value.DEFAULT_MAPPER;
-    private Consumer<SessionState> listener = state -> {};
+    private @Nullable Position start;
+    private @Nullable Consumer<SessionState> listener;
 
     private Quorate() {}
 
@@ -145,7 +149,7 @@ public final class Quorate {
     }
 
     /**
-     * Limits the unanswered calls, and the unread events of each subscription. The default is 256 MiB, or a quarter of
+     * Limits the unanswered calls, and the current values of each subscription. The default is 256 MiB, or a quarter of
      * the heap if that is less.
      */
     public Quorate bufferBytes(long bytes) {
@@ -156,7 +160,24 @@ public final class Quorate {
         return this;
     }
 
-    /** Reports the changes of the client's own session, one at a time and in order. */
+    /**
+     * Makes the client's first subscription replay the events after a position, instead of beginning with the current
+     * values. If the log no longer has them, it begins with an {@link Event.Reset} and the current values.
+     *
+     * @param position an {@link Event.Update#position()}, or {@code "start"} for the beginning of the log
+     */
+    public Quorate startFrom(String position) {
+        start = Position.parse(position.equals("start") ? "0.0" : position);
+        return this;
+    }
+
+    /** Replays the events after the change with this version, as {@link #startFrom(String)} does. */
+    public Quorate startFrom(Version version) {
+        start = Position.parse(version.toString()).endOfCommand();
+        return this;
+    }
+
+    /** Reports the changes of the client's session, one at a time and in order. */
     public Quorate onStateChange(Consumer<SessionState> stateListener) {
         listener = stateListener;
         return this;
@@ -190,14 +211,8 @@ public final class Quorate {
                 bufferBytes,
                 renewsSession,
                 mapper);
-        var group = new SessionGroup(settings, identity.copy(), listener);
-        return Result.opening(
-                threads,
-                threads.blocking(() -> {
-                    group.main.open();
-                    return new Client(group);
-                }),
-                Client::close);
+        var client = new Client(new Login(new Session(settings, start), identity.copy()), listener);
+        return Result.opening(threads, threads.blocking(client::open), Client::close);
     }
 
     private Quorate duration(String field, String option, Duration given, long leastMs, long mostMs) {

@@ -5,69 +5,60 @@ import java.util.List;
 import java.util.Map;
 import java.util.NavigableMap;
 import java.util.TreeMap;
-import java.util.concurrent.CompletionException;
+import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
 import quorate.TimeSeries.Change;
 import quorate.TimeSeries.Entry;
+import quorate.protocol.Channel;
 import quorate.protocol.Failures;
-import quorate.protocol.Session;
+import quorate.protocol.Json;
+import quorate.protocol.Selector;
+import quorate.protocol.Subscription;
 
 /** Joins a read of a time series to a subscription that began before it, and drops what both contain. */
-final class SeriesFollower implements Source<Change> {
+final class SeriesFollower {
     private static final long UNKNOWN = -1;
 
-    private final EventSource events;
+    private final Channel channel;
     private final String path;
     private final int last;
     /** For the ID of each entry of the snapshot, the sequence number that was shown. */
     private final NavigableMap<Long, Long> shown = new TreeMap<>();
 
     private long expected = UNKNOWN;
-    private @Nullable Change first;
+    private boolean isLoading = true;
+    private volatile @Nullable Change first;
 
-    SeriesFollower(EventSource events, String path, int last) {
-        this.events = events;
+    private SeriesFollower(Channel channel, String path, int last) {
+        this.channel = channel;
         this.path = path;
         this.last = last;
     }
 
-    Source<Change> start() {
-        try {
-            first = skipInitialValues() ? snapshot() : empty();
-            return this;
-        } catch (InterruptedException | RuntimeException error) {
-            close();
-            throw new CompletionException(error);
+    static CompletableFuture<Feed<Change>> open(Channel channel, String path, int last) {
+        Json.write(path);
+        var follower = new SeriesFollower(channel, path, last);
+        var source = new EventSource(channel);
+        var subscription = new Subscription(channel.session, new Selector(">" + path), false);
+        channel.session.subscriptions.select(subscription);
+        var feed = new Feed<Change>(
+                channel.session, subscription.inbox, events -> follower.changeBy(source.single(events)));
+        return feed.after(subscription
+                .opened
+                .thenCompose(current -> follower.snapshot())
+                .thenAccept(snapshot -> follower.first = snapshot));
+    }
+
+    private @Nullable Change changeBy(Event event) {
+        isLoading |= event instanceof Event.Reset;
+        if (event instanceof Event.Current) {
+            Change known = first;
+            first = null;
+            isLoading = false;
+            return known == null ? snapshotAfterOutages() : known;
         }
-    }
-
-    @Override
-    public @Nullable Change next() throws InterruptedException {
-        Change change = first;
-        first = null;
-        while (change == null) {
-            Event event = events.next();
-            if (event == null) {
-                return null;
-            }
-            change = changeBy(event);
-        }
-        return change;
-    }
-
-    @Override
-    public Session session() {
-        return events.session();
-    }
-
-    @Override
-    public void close() {
-        events.close();
-    }
-
-    private @Nullable Change changeBy(Event event) throws InterruptedException {
-        if (event instanceof Event.Reset) {
-            return skipInitialValues() ? snapshotAfterOutages() : empty();
+        if (isLoading) {
+            return null;
         }
         // Where no series exists, a plain message has a temporary topic and can have any headers.
         if (event instanceof Event.Unsubscribed) {
@@ -89,15 +80,6 @@ final class SeriesFollower implements Source<Change> {
         return live.sequence() > newest ? new Change(false, List.of(live)) : null;
     }
 
-    /** Returns whether the topic exists. */
-    private boolean skipInitialValues() throws InterruptedException {
-        boolean exists = false;
-        for (Event event = events.next(); event != null && !(event instanceof Event.Current); event = events.next()) {
-            exists |= event instanceof Event.Subscribed;
-        }
-        return exists;
-    }
-
     private Change empty() {
         shown.clear();
         expected = 0;
@@ -105,29 +87,30 @@ final class SeriesFollower implements Source<Change> {
     }
 
     /** The read is linearizable, so that it includes the events that have arrived, even after a failover. */
-    private Change snapshot() {
-        try {
-            List<Entry> entries = Failures.await(
-                    new SeriesReader(events.channel, path, Options.ofRead(new ReadOption[] {ReadOption.linearizable()}))
-                            .last(last));
-            shown.clear();
-            entries.forEach(entry -> shown.put(entry.id(), entry.sequence()));
-            expected = UNKNOWN;
-            return new Change(true, entries);
-        } catch (QuorateException.NoSuchTopic | QuorateException.PermissionDenied justRemoved) {
-            return empty();
-        }
+    private CompletableFuture<Change> snapshot() {
+        return new SeriesReader(channel, path, Options.ofRead(new ReadOption[] {ReadOption.linearizable()}))
+                .last(last)
+                .thenApply(entries -> {
+                    shown.clear();
+                    entries.forEach(entry -> shown.put(entry.id(), entry.sequence()));
+                    expected = UNKNOWN;
+                    return new Change(true, entries);
+                })
+                .exceptionallyCompose(error -> Failures.cause(error) instanceof QuorateException.NoSuchTopic
+                                || Failures.cause(error) instanceof QuorateException.PermissionDenied
+                        ? CompletableFuture.completedFuture(empty())
+                        : CompletableFuture.failedFuture(error));
     }
 
     private Change snapshotAfterOutages() {
         while (true) {
             try {
-                return snapshot();
+                return Failures.await(snapshot());
             } catch (QuorateException error) {
-                if (!events.channel.isPassing(error)) {
+                if (!channel.isPassing(error)) {
                     throw error;
                 }
-                events.channel.pause().join();
+                channel.pause().join();
             }
         }
     }

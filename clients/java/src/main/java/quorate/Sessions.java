@@ -3,19 +3,16 @@ package quorate;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import quorate.protocol.Channel;
 import quorate.protocol.Result;
 
 /** Lists, watches and controls the sessions of the cluster. The filter {@code all} matches every session. */
 public final class Sessions {
-    private final SessionGroup group;
     private final Channel channel;
 
-    Sessions(SessionGroup group) {
-        this.group = group;
-        channel = group.main.channel;
+    Sessions(Channel channel) {
+        this.channel = channel;
     }
 
     /** Returns this client's own session. */
@@ -30,7 +27,7 @@ public final class Sessions {
 
     /** Reports each session that matches a filter, and then every later change. */
     public CompletableFuture<Feed<SessionEvent>> watch(String filter) {
-        return Feed.open(channel.threads, () -> new SessionWatch(channel, filter));
+        return SessionWatch.open(channel, filter);
     }
 
     /** Chooses sessions by their IDs. */
@@ -39,14 +36,14 @@ public final class Sessions {
         return new SessionControl(channel, "", () -> completedFuture(chosen));
     }
 
-    /** Chooses the sessions that match a filter at the time of each call, except for this client's sessions. */
+    /** Chooses the sessions that match a filter at the time of each call, except for this client's own. */
     public SessionControl byFilter(String filter) {
         return new SessionControl(
                 channel, filter, () -> SessionList.read(channel, filter).thenApply(found -> {
-                    Set<String> own = group.sessionIds();
+                    String own = channel.session.id();
                     return found.sessions().stream()
                             .map(SessionInfo::id)
-                            .filter(id -> !own.contains(id))
+                            .filter(id -> !id.equals(own))
                             .toList();
                 }));
     }

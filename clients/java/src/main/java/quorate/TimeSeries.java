@@ -27,14 +27,12 @@ public final class TimeSeries {
     /** A snapshot replaces all earlier changes. Any other change has one entry, which replaces an entry with its ID. */
     public record Change(boolean isSnapshot, List<Entry> entries) {}
 
-    private final SessionGroup group;
     private final Channel channel;
     private final String path;
 
-    TimeSeries(SessionGroup group, String path) {
-        this.group = group;
+    TimeSeries(Channel channel, String path) {
+        this.channel = channel;
         this.path = path;
-        channel = group.main.channel;
     }
 
     /** Appends an event. The options are {@code time}, {@code idempotencyKey} and {@code timeout}. */
@@ -80,9 +78,7 @@ public final class TimeSeries {
     /** Delivers a snapshot of the last events, and then each later event and edit once. */
     public CompletableFuture<Feed<Change>> follow(int last) {
         Options.checkedCount(last);
-        return Feed.open(
-                channel.threads,
-                () -> new SeriesFollower(new EventSource(group, ">" + path, false), path, last).start());
+        return SeriesFollower.open(channel, path, last);
     }
 
     private CompletableFuture<Appended> write(Options options, Object command) {

@@ -85,7 +85,7 @@ class ControlTest extends ClusterCase {
                     1, chosen.setConflation(SessionControl.Conflation.BY_TOPIC).join());
         }
         var events = new LinkedBlockingQueue<Event>();
-        var feed = other.subscribe(">nothing", events::add).join();
+        var feed = other.fallback().listen(events::add);
         control.add("pushed", TopicType.STRING).join();
         control.sessions().byId(feed.sessionId()).subscribe(">pushed").join();
         until(() -> events.contains(new Event.Subscribed("pushed", TopicType.STRING)));
@@ -146,6 +146,6 @@ class ControlTest extends ClusterCase {
         int before = server.sessions().list("$Principal is 'ann'").join().size();
         ann.reauthenticate("admin", System.getenv("QUORATE_PASSWORD"));
         assertEquals(
-                before - 2, server.sessions().list("$Principal is 'ann'").join().size());
+                before - 1, server.sessions().list("$Principal is 'ann'").join().size());
     }
 }

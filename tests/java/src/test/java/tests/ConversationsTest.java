@@ -11,13 +11,16 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Queue;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
@@ -32,25 +35,24 @@ import quorate.protocol.Identity;
 import quorate.protocol.Inbox;
 import quorate.protocol.Json;
 import quorate.protocol.Login;
+import quorate.protocol.Position;
+import quorate.protocol.Selector;
 import quorate.protocol.Session;
 import quorate.protocol.Settings;
+import quorate.protocol.Subscription;
 import quorate.protocol.Threads;
 
 /** The conversations of {@code docs/reference/protocol.md}, §11. */
 class ConversationsTest extends ClusterCase {
-    /** A WebSocket has one stream. A subscription starts in the present, and has one selection. */
-    private static final Set<String> LEFT_OUT = Set.of(
-            "bulk-before-its-announcement",
-            "initial-values-complete-in-order",
-            "value-before-its-topic",
-            "started-in-the-past",
-            "reset-of-nothing",
-            "unfinished-change-holds-the-position");
+    /** A WebSocket has one stream. */
+    private static final Set<String> LEFT_OUT =
+            Set.of("bulk-before-its-announcement", "initial-values-complete-in-order", "value-before-its-topic");
 
     private final Map<String, FakeNode> nodes = new TreeMap<>();
     private final Map<String, WebSocket> peers = new HashMap<>();
     private final Queue<CompletableFuture<Answer>> answers = new ArrayDeque<>();
-    private final Inbox inbox = new Inbox(1 << 20, false);
+    private final BlockingQueue<Delivery> events = new LinkedBlockingQueue<>();
+    private final Set<String> introduced = new HashSet<>();
     private Login login;
 
     static Stream<Path> files() {
@@ -76,8 +78,9 @@ class ConversationsTest extends ClusterCase {
                 1 << 20,
                 false,
                 new ObjectMapper());
-        login = new Login(
-                new Session(settings, text.contains("program subscribes") ? inbox : null), Identity.anonymous());
+        Position start = text.contains("program connects from=0") ? Position.parse("0.0") : null;
+        login = new Login(new Session(settings, start), Identity.anonymous());
+        watch(login.channel.session);
         opened.addAll(List.of(threads::stop, nodes.get("n1")::stop, nodes.get("n2")::stop));
         for (String line : text.lines()
                 .filter(line -> !line.isEmpty() && !line.startsWith("#"))
@@ -96,12 +99,29 @@ class ConversationsTest extends ClusterCase {
         }
     }
 
+    private void watch(Session session) throws InterruptedException {
+        var watcher = new Subscription(session, null, false);
+        watcher.inbox.request(Long.MAX_VALUE);
+        watcher.inbox.start(new Inbox.Receiver<>() {
+            @Override
+            public void accept(List<Delivery> some) {
+                events.addAll(some);
+            }
+
+            @Override
+            public void end(Throwable failure) {}
+        });
+        session.subscriptions.watch(watcher, false);
+        assertEquals(Delivery.Kind.CURRENT, next(events).kind());
+    }
+
     private void act(String verb, List<String> words) throws Exception {
         switch (verb) {
             case "connects" -> login.channel.threads.onWorker(login::open);
-            case "subscribes", "updates" ->
-                answers.add(login.channel.write(
-                        Map.of(words.isEmpty() ? "update" : "select", words), Duration.ofSeconds(60)));
+            case "subscribes" ->
+                login.channel.session.subscriptions.select(
+                        new Subscription(login.channel.session, new Selector(words.get(0)), false));
+            case "updates" -> answers.add(login.channel.write(Map.of("update", words), Duration.ofSeconds(60)));
             case "has" ->
                 IntStream.range(0, Integer.parseInt(words.get(0)))
                         .forEach(number -> answers.remove().join());
@@ -111,15 +131,22 @@ class ConversationsTest extends ClusterCase {
                         .contains(words.get(0)));
             default -> {
                 for (String word : words) {
-                    Delivery event = inbox.take();
-                    String value = event.value().expand().replace("\"", "") + "@"
+                    if (word.startsWith("+") && !introduced.add(word)) {
+                        // The events of the session do not introduce a topic again for a second subscription.
+                        continue;
+                    }
+                    Delivery event = next(events);
+                    if (event.kind() == Delivery.Kind.RESET) {
+                        introduced.clear();
+                    }
+                    String value = event.text().replace("\"", "") + "@"
                             + event.position().entry();
                     assertEquals(
                             word,
                             switch (event.kind()) {
-                                case SUBSCRIBED -> "+" + event.path();
-                                case INITIAL_VALUE -> event.path() + ":" + value;
-                                case VALUE -> event.path() + "=" + value;
+                                case SUBSCRIBED -> "+" + event.topic().path;
+                                case INITIAL_VALUE -> event.topic().path + ":" + value;
+                                case VALUE -> event.topic().path + "=" + value;
                                 default -> event.kind().name().toLowerCase(Locale.ROOT);
                             });
                 }
@@ -146,7 +173,14 @@ class ConversationsTest extends ClusterCase {
                         words.contains("missing"),
                         resume.path("initial_missing").asBoolean(),
                         step);
+                assertEquals(
+                        words.contains("replaying"), resume.path("replaying").asBoolean(), step);
                 assertTrue(resume.path("seen").asDouble() >= Double.parseDouble(fact(words, "seen", "0")), step);
+            }
+            case "select" -> {
+                JsonNode line = next(FakeNode.lines(peers.get(node)));
+                assertEquals(number(words, 1), line.path("n").asLong(), step);
+                assertEquals(words.get(2), line.at("/command/select/selector").asText(), step);
             }
             case "leaves" -> until(peers.get(node)::isClosed);
             default ->
@@ -207,7 +241,14 @@ class ConversationsTest extends ClusterCase {
             case "value" -> Map.of("p", at, "last", last, "t", words.get(2), "v", words.get(3));
             case "initial" -> Map.of("p", at, kind, Map.of("request", number(words, 2), "bulk", number(words, 3)));
             case "lagged" -> Map.of("p", at, "last", last, kind, Map.of("skipped", number(words, 2)));
-            case "item" -> Map.of(kind, topic(words), "v", words.get(4), "version", position(words.get(5)));
+            case "item" ->
+                Json.object(
+                        kind,
+                        topic(words),
+                        "v",
+                        words.get(4).equals("-") ? null : words.get(4),
+                        "version",
+                        position(words.get(5)));
             case "end" -> Json.variant("bulk_end");
             default -> throw new IllegalArgumentException("no such step: " + words);
         };

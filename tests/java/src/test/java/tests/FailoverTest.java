@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Comparator;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Optional;
@@ -18,7 +17,6 @@ import quorate.TopicType;
 import quorate.Value;
 import quorate.Verdict;
 import quorate.Version;
-import quorate.WriteOption;
 
 class FailoverTest extends ClusterCase {
     @Test
@@ -26,16 +24,12 @@ class FailoverTest extends ClusterCase {
         int count = Integer.getInteger("updates", 6_000);
         Client client = open(admin().timeout(Duration.ofMinutes(2)));
         client.add("counter", TopicType.INT64, Map.of("CONFLATION", "off")).join();
-        var values = values(open(admin().property("Part", "reader")), ">counter");
+        Client reader = open(admin());
+        var values = values(reader, ">counter");
         var writes = new ArrayList<CompletableFuture<Optional<Version>>>();
         for (int part = 0; part < 5; part++) {
             awaitNodes();
-            var readers = client.sessions().list("Part is 'reader'").join();
-            String subscribed = readers.stream()
-                    .max(Comparator.comparing(session -> session.properties().get("$StartTime")))
-                    .orElseThrow()
-                    .node();
-            long victim = pid(part % 2 == 0 ? subscribed : client.node());
+            long victim = pid((part % 2 == 0 ? reader : client).node());
             int first = writes.size();
             while (writes.size() < first + count / 5) {
                 writes.add(client.set("counter", writes.size()));
@@ -68,7 +62,7 @@ class FailoverTest extends ClusterCase {
         }
         kill(fleet.keySet().iterator().next().node());
         var writes = fleet.keySet().stream()
-                .map(device -> device.set("fleet/" + device.sessionId(), device.sessionId(), WriteOption.add()))
+                .map(device -> device.set("fleet/" + device.sessionId(), device.sessionId()))
                 .toList();
         writes.forEach(CompletableFuture::join);
         for (var device : fleet.entrySet()) {
@@ -82,7 +76,7 @@ class FailoverTest extends ClusterCase {
         String frozen = client.node();
         signal("STOP", pid(frozen));
         try {
-            client.set("thawed", 1, WriteOption.add()).join();
+            client.set("thawed", 1).join();
             assertNotEquals(frozen, client.node());
         } finally {
             signal("CONT", pid(frozen));

@@ -28,6 +28,8 @@ public final class Channel {
 
     private static final long RETRY_MS = 100;
     private static final int CALL_OVERHEAD_BYTES = 384;
+    /** A session has one will, so this registration replaces the former one. */
+    private static final String WILL = "{\"set_will\"";
 
     /**
      * Only the program's calls are refused at the buffer's limit. A login continues during a close, because changes may
@@ -73,9 +75,7 @@ public final class Channel {
         answer.whenComplete((accepted, error) -> {
             if (error == null) {
                 outcome.complete(accepted);
-            } else if (Failures.code(error) == Failures.STALE_ROLES
-                    && !outcome.isDone()
-                    && session.events.inbox == null) {
+            } else if (Failures.code(error) == Failures.STALE_ROLES && !outcome.isDone()) {
                 insist(text, outcome);
             } else {
                 outcome.completeExceptionally(error);
@@ -87,7 +87,12 @@ public final class Channel {
     /** Sends a command that each new session repeats. {@code refused} learns of a repeat that fails. */
     public CompletableFuture<Answer> register(Object command, Consumer<Throwable> refused) {
         return limited(enter(() -> Json.write(command), Origin.LIBRARY, (text, answer) -> {
-            answer.thenRun(() -> session.registrations.put(text, refused));
+            answer.thenRun(() -> {
+                if (text.startsWith(WILL)) {
+                    session.registrations.keySet().removeIf(known -> known.startsWith(WILL));
+                }
+                session.registrations.put(text, refused);
+            });
             insist(text, answer);
         }));
     }
@@ -136,8 +141,12 @@ public final class Channel {
 
     /** Waits a moment before a retry. */
     public CompletableFuture<?> pause() {
+        return pause(RETRY_MS);
+    }
+
+    CompletableFuture<?> pause(long milliseconds) {
         var paused = new CompletableFuture<Boolean>();
-        threads.after(RETRY_MS, () -> paused.complete(true));
+        threads.after(milliseconds, () -> paused.complete(true));
         return CompletableFuture.anyOf(paused, session.ended);
     }
 

@@ -3,11 +3,9 @@ package quorate.protocol;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.ArrayList;
 import java.util.HashMap;
-import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
-import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import quorate.protocol.Delivery.Kind;
 
@@ -15,54 +13,72 @@ import quorate.protocol.Delivery.Kind;
 final class Deliveries {
     /** The request number of the initial values after a reset or a resume. */
     private static final long EVERYTHING = 0;
-    /** The selection is the first and only command of a subscription's session. */
-    private static final long SELECTION = 1;
 
     private static final long BY_OTHERS = 1L << 62;
 
-    private static final class Known {
-        final String path;
-        final String type;
-        Position until = Position.NONE;
-        Position version = Position.NONE;
-        ValueText base = ValueText.NONE;
+    /** Receives each event once. {@code isItem} marks the topics and values of a bulk of initial values. */
+    interface Sink {
+        void accept(Delivery event, boolean isItem);
+    }
 
-        Known(JsonNode introduction) {
-            path = introduction.path("path").asText();
-            type = introduction.path("type").asText();
+    /** A change of the selections. It is unfinished until its answer and its initial values have arrived. */
+    static final class Change {
+        private final Runnable done;
+        private long request;
+        private Position begun = Position.NONE;
+        private Position index = Position.NONE;
+        /** The initial values of everything take the place of its own. */
+        private boolean isCovered;
+
+        private boolean isDelivered;
+        /** Only the answer can tell whether the initial values that have arrived include this change. */
+        private boolean isUndecided;
+
+        Change(Runnable done) {
+            this.done = done;
         }
     }
 
     Position newest = Position.NONE;
     /** Until everything has arrived anew, there is no position to continue from. */
     boolean isResetting;
+    /** The session lacks a topic or a value that the next node would take for granted. */
+    boolean needsReset;
 
-    private final boolean selects;
-    private final Consumer<Delivery> sink;
-    private final Map<String, Known> topics = new HashMap<>();
-    private final Set<Long> awaited = new HashSet<>();
+    private final Sink sink;
+    private final Map<String, KnownTopic> topics = new HashMap<>();
+    /** A resume introduces the topics of the present. During a replay, they wait here until their time has come. */
+    private final Map<String, KnownTopic> early = new LinkedHashMap<>();
+
+    private final Map<Long, Change> changes = new LinkedHashMap<>();
     private final List<Long> announced = new ArrayList<>();
     private String lineage = "";
-    private Position first = Position.NONE;
-    private Position complete = Position.NONE;
+    private Position first;
+    private Position complete;
     private Position answered = Position.NONE;
+    /** The index of the session's first selection, at which a replay ends. */
     private Position selected = Position.NONE;
-    private @Nullable Long byOthers;
-    private boolean owesCurrent;
-    /** A topic was unsubscribed for slowness, of which only the present node knows. */
-    private boolean wasTooSlow;
 
-    Deliveries(boolean selects, Consumer<Delivery> sink) {
-        this.selects = selects;
+    private @Nullable Long byOthers;
+    private int undecided;
+    private boolean startsInPast;
+    private boolean hasInitialValues;
+    private boolean owesEverything;
+    /** A connection has ended within initial values, and the next one has not sent them yet. */
+    private boolean isCut;
+
+    Deliveries(@Nullable Position start, Sink sink) {
         this.sink = sink;
-        owesCurrent = selects;
-        if (selects) {
-            awaited.add(SELECTION);
-        }
+        startsInPast = start != null;
+        first = complete = start == null ? Position.NONE : start;
     }
 
     Map<String, Object> resume(String session, String secret) {
-        Position position = isResetting || wasTooSlow ? Position.NONE : isUnfinished() ? first : complete;
+        Position position = isResetting || needsReset ? Position.NONE : complete;
+        for (Change change : changes.values()) {
+            Position begun = change.begun.isKnown() ? change.begun : first;
+            position = position.isAfter(begun) ? begun : position;
+        }
         return Json.object(
                 "session",
                 session,
@@ -73,7 +89,9 @@ final class Deliveries {
                 "position",
                 position.text(),
                 "initial_missing",
-                isUnfinished(),
+                owesEverything || isCut || !changes.isEmpty(),
+                "replaying",
+                isReplaying(),
                 "seen",
                 answered.max(newest.index()).text(),
                 "selected_by_others",
@@ -81,24 +99,62 @@ final class Deliveries {
     }
 
     void welcome(JsonNode welcome) {
-        if (selects && isUnfinished() && welcome.path("last_request").asLong() >= SELECTION) {
-            awaited.clear();
-            awaited.add(EVERYTHING);
-        }
+        long applied = welcome.path("last_request").asLong();
+        changes.values().forEach(change -> change.isCovered = change.request <= applied);
         if (!welcome.path("lineage").asText().equals(lineage)) {
             // Indexes of another lineage may never be reached in this one.
             lineage = welcome.path("lineage").asText();
             answered = newest = Position.NONE;
         }
+        isCut |= !announced.isEmpty() && !changes.isEmpty();
         announced.clear();
-        isResetting |= welcome.path("verdict").has("reset");
+        early.clear();
+        if (welcome.path("verdict").has("reset")) {
+            isResetting = true;
+            startsInPast = false;
+        }
     }
 
-    void answered(Position index, boolean isCommand) {
+    void answered(Position index) {
         answered = answered.max(index);
-        if (isCommand && !selected.isKnown()) {
-            selected = index;
+    }
+
+    /** Notes that a change is being sent for the first time. */
+    void sent(Change change, long request) {
+        change.request = request;
+        change.begun = complete;
+        changes.put(request, change);
+    }
+
+    /** Notes the answer to a change, which is null if the change was refused. */
+    void decided(Change change, @Nullable Answer answer) {
+        if (answer == null || change.isDelivered) {
+            changes.remove(change.request);
         }
+        if (answer != null) {
+            change.index = answer.index();
+            selected = selected.isKnown() ? selected : change.index;
+        }
+        if (change.isUndecided) {
+            undecided--;
+            if (answer != null) {
+                change.done.run();
+            }
+        }
+    }
+
+    /** Returns whether later events must wait, because a subscription may begin at this point. */
+    boolean awaitsAnswer() {
+        return undecided > 0;
+    }
+
+    boolean isReplaying() {
+        return startsInPast && (!selected.isKnown() || selected.isAfter(complete));
+    }
+
+    /** Returns whether no initial value is outstanding. */
+    boolean isLive() {
+        return announced.isEmpty() && !isResetting && !isCut;
     }
 
     /** Returns whether no part of a command, and no initial value, is outstanding. */
@@ -119,7 +175,7 @@ final class Deliveries {
     /** Returns false, and does not count the event as received, if the base of a delta is missing. */
     boolean take(JsonNode line) {
         if (line.has("item")) {
-            introduce(line.path("item"), line);
+            item(line);
             return true;
         }
         if (line.has("bulk_end")) {
@@ -127,7 +183,6 @@ final class Deliveries {
             return true;
         }
         Position position = Position.of(line.path("p"));
-        Known topic = topics.get(line.path("t").asText());
         if (line.has("events")) {
             if (!complete.isKnown()) {
                 newest = complete = first = position;
@@ -135,61 +190,65 @@ final class Deliveries {
         } else if (line.has("reset")) {
             reset(position, line.path("reset"));
         } else if (!newest.isAfter(position) || line.has("initial") || line.has("unsub")) {
-            if (topic != null
-                    && position.isAfter(topic.until)
-                    && line.has("d")
-                    && !topic.version.equals(Position.of(line.path("base")))) {
-                return false;
-            }
-            newest = newest.max(position);
-            if (line.path("last").asBoolean() || line.has("progress") || line.has("initial")) {
-                complete = complete.max(position);
-            }
-            if (topic == null) {
-                happened(line);
-            } else if (position.isAfter(topic.until)) {
-                value(line.path("transient").asBoolean() ? Kind.MESSAGE : Kind.VALUE, topic, position, line);
-            }
+            return event(position, line);
         }
         return true;
     }
 
-    private boolean isLive() {
-        return !owesCurrent && announced.isEmpty() && !isResetting;
+    private boolean event(Position position, JsonNode line) {
+        String id = line.path("t").asText();
+        KnownTopic topic = early.containsKey(id) ? introduce(id, early.get(id), false) : topics.get(id);
+        if (topic != null && position.isAfter(topic.until) && line.has("d") && !hasBase(topic, line)) {
+            return false;
+        }
+        newest = newest.max(position);
+        if (line.path("last").asBoolean() || line.has("progress") || line.has("initial")) {
+            complete = complete.max(position);
+        }
+        if (topic == null) {
+            happened(line);
+        } else if (position.isAfter(topic.until)) {
+            value(line.path("transient").asBoolean() ? Kind.MESSAGE : Kind.VALUE, topic, position, line);
+        }
+        if (!early.isEmpty() && !isReplaying()) {
+            new LinkedHashMap<>(early).forEach((key, late) -> introduce(key, late, true));
+        }
+        return true;
     }
 
-    private boolean isUnfinished() {
-        return !awaited.isEmpty() || (selects && !selected.isKnown());
+    private static boolean hasBase(KnownTopic topic, JsonNode line) {
+        return topic.newest != null && topic.newest.position().index().equals(Position.of(line.path("base")));
     }
 
     private void reset(Position position, JsonNode reset) {
         newest = complete = first = position;
-        if (!topics.isEmpty() || !owesCurrent) {
-            sink.accept(new Delivery(Kind.RESET, "", reset.path("reason").asText()));
-        }
         lineage = reset.path("lineage").asText();
         topics.clear();
+        early.clear();
         announced.clear();
-        wasTooSlow = false;
-        isResetting = owesCurrent = true;
-        if (selected.isKnown() && !selected.isAfter(position)) {
-            awaited.clear();
+        needsReset = startsInPast = false;
+        isResetting = owesEverything = true;
+        for (Change change : changes.values()) {
+            change.isCovered |= change.index.isKnown() && !change.index.isAfter(position);
+            change.begun = Position.NONE;
         }
-        awaited.add(EVERYTHING);
+        sink.accept(new Delivery(Kind.RESET, reset.path("reason").asText()), false);
     }
 
     private void happened(JsonNode line) {
         if (line.has("sub")) {
-            introduce(line.path("sub"), line);
+            introduce(line.at("/sub/t").asText(), new KnownTopic(line.path("sub")), false);
         } else if (line.has("unsub")) {
             String reason = line.at("/unsub/reason").asText();
-            wasTooSlow |= reason.equals("back_pressure");
-            Known topic = topics.remove(line.at("/unsub/t").asText());
+            // Only the present node knows that a topic was unsubscribed for slowness.
+            needsReset |= reason.equals("back_pressure");
+            early.remove(line.at("/unsub/t").asText());
+            KnownTopic topic = topics.remove(line.at("/unsub/t").asText());
             if (topic != null) {
-                sink.accept(new Delivery(Kind.UNSUBSCRIBED, topic.path, reason));
+                sink.accept(new Delivery(Kind.UNSUBSCRIBED, topic, reason), false);
             }
         } else if (line.has("lagged")) {
-            sink.accept(new Delivery(Kind.LAGGED, "", line.at("/lagged/skipped").asText()));
+            sink.accept(new Delivery(Kind.LAGGED, line.at("/lagged/skipped").asText()), false);
         } else if (line.has("initial")) {
             announced.add(line.at("/initial/request").asLong());
             if (line.at("/initial/bulk").asLong() == 0 && announced.size() == 1) {
@@ -198,45 +257,77 @@ final class Deliveries {
         }
     }
 
-    private void introduce(JsonNode introduction, JsonNode line) {
-        var topic = new Known(introduction);
-        if (selects && topics.putIfAbsent(introduction.path("t").asText(), topic) == null) {
-            sink.accept(new Delivery(Kind.SUBSCRIBED, topic.path, topic.type));
-            if (line.has("v")) {
-                // One command can set a topic more than once, and an initial value is the last one.
-                value(
-                        Kind.INITIAL_VALUE,
-                        topic,
-                        Position.of(line.path("version")).endOfCommand(),
-                        line);
-            }
+    private void item(JsonNode line) {
+        String id = line.at("/item/t").asText();
+        if (topics.containsKey(id)) {
+            return;
+        }
+        var topic = new KnownTopic(line.path("item"));
+        if (line.has("v")) {
+            // One command can set a topic more than once, and an initial value is the last one.
+            Position position = Position.of(line.path("version")).endOfCommand();
+            value(Kind.INITIAL_VALUE, introduce(id, topic, true), position, line);
+        } else if (hasInitialValues && isReplaying()) {
+            early.put(id, topic);
+        } else {
+            introduce(id, topic, true);
         }
     }
 
-    private void value(Kind kind, Known topic, Position position, JsonNode line) {
-        var text = line.has("d")
-                ? new ValueText(topic.base, line.path("d"))
-                : new ValueText(line.path("v").asText());
+    private KnownTopic introduce(String id, KnownTopic topic, boolean isItem) {
+        early.remove(id);
+        if (topics.putIfAbsent(id, topic) == null) {
+            sink.accept(new Delivery(Kind.SUBSCRIBED, topic, ""), isItem);
+        }
+        return topic;
+    }
+
+    private void value(Kind kind, KnownTopic topic, Position position, JsonNode line) {
+        String text = line.has("d") && topic.newest != null
+                ? ValueText.expand(topic.newest.text(), line.path("d"))
+                : line.path("v").asText();
+        boolean isAlone = (position.ordinal() == 0 && line.path("last").asBoolean())
+                || line.path("single").asBoolean();
+        boolean isSkippable = kind == Kind.VALUE && topic.isConflatable && isAlone && !isReplaying();
+        var event = new Delivery(kind, topic, text, position, Json.texts(line.path("h")), isSkippable);
         topic.until = position;
         if (kind != Kind.MESSAGE) {
-            topic.base = text;
-            topic.version = position.index();
+            topic.newest = event;
         }
-        sink.accept(new Delivery(kind, topic.path, topic.type, text, position, Json.texts(line.path("h"))));
+        sink.accept(event, kind == Kind.INITIAL_VALUE);
     }
 
     private void delivered() {
         for (long request : announced) {
-            awaited.remove(request);
-            if (request > BY_OTHERS) {
+            Change own = changes.get(request);
+            if (request == EVERYTHING) {
+                owesEverything = false;
+                List.copyOf(changes.values()).stream()
+                        .filter(change -> change.isCovered)
+                        .forEach(this::delivered);
+            } else if (request > BY_OTHERS) {
                 byOthers = request - BY_OTHERS;
+            } else if (own != null && !own.isCovered) {
+                delivered(own);
             }
         }
         announced.clear();
-        isResetting &= awaited.contains(EVERYTHING);
-        if (owesCurrent && awaited.isEmpty()) {
-            owesCurrent = false;
-            sink.accept(new Delivery(Kind.CURRENT, "", ""));
+        isResetting &= owesEverything;
+        isCut = false;
+    }
+
+    private void delivered(Change change) {
+        if (change.isDelivered) {
+            return;
         }
+        change.isDelivered = hasInitialValues = true;
+        if (change.index.isKnown()) {
+            changes.remove(change.request);
+        } else if (change.isCovered) {
+            change.isUndecided = true;
+            undecided++;
+            return;
+        }
+        change.done.run();
     }
 }

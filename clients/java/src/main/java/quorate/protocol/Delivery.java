@@ -2,10 +2,17 @@ package quorate.protocol;
 
 import java.util.Map;
 
-/** An event for the program. {@code detail} is the type of a topic, a reason, or the number of skipped values. */
+/**
+ * An event for the program. All subscriptions that receive it share it.
+ *
+ * @param text the JSON text of a value, a reason, or the number of skipped values
+ * @param isSkippable whether a newer value may replace this one while it waits for a slow listener
+ */
 public record Delivery(
-        Kind kind, String path, String detail, ValueText value, Position position, Map<String, String> headers) {
-    /** {@code BATCH_END} follows the last event of a command, and the end of the initial values. */
+        Kind kind, KnownTopic topic, String text, Position position, Map<String, String> headers, boolean isSkippable) {
+    private static final int OVERHEAD_BYTES = 100;
+
+    /** The kinds of events. */
     public enum Kind {
         SUBSCRIBED,
         INITIAL_VALUE,
@@ -14,11 +21,31 @@ public record Delivery(
         UNSUBSCRIBED,
         CURRENT,
         RESET,
-        LAGGED,
-        BATCH_END
+        LAGGED
     }
 
-    Delivery(Kind kind, String path, String detail) {
-        this(kind, path, detail, ValueText.NONE, Position.NONE, Map.of());
+    Delivery(Kind kind, KnownTopic topic, String text) {
+        this(kind, topic, text, Position.NONE, Map.of(), false);
+    }
+
+    Delivery(Kind kind, String text) {
+        this(kind, KnownTopic.NONE, text);
+    }
+
+    Delivery asInitial() {
+        return kind == Kind.INITIAL_VALUE
+                ? this
+                : new Delivery(Kind.INITIAL_VALUE, topic, text, position, headers, false);
+    }
+
+    /** Returns an estimate of the memory that the event keeps. */
+    long bytes() {
+        long bytes = OVERHEAD_BYTES + (long) text.length() + (kind == Kind.SUBSCRIBED ? topic.path.length() : 0);
+        if (!headers.isEmpty()) {
+            for (var header : headers.entrySet()) {
+                bytes += header.getKey().length() + header.getValue().length();
+            }
+        }
+        return bytes;
     }
 }

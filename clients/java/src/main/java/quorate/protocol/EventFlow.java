@@ -1,54 +1,94 @@
 package quorate.protocol;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import java.util.ArrayDeque;
+import java.util.Queue;
 import org.jspecify.annotations.Nullable;
 
-/** Moves a session's events into its inbox, and reports to the node how far the program has handled them. */
+/**
+ * Processes a session's event lines while its listeners have room, and reports to the node how far it has come. The
+ * other lines never wait, so a slow listener delays no answer and no heartbeat.
+ */
 final class EventFlow {
     private static final long SEEN_MS = 20;
-    private static final Delivery BATCH_END = new Delivery(Delivery.Kind.BATCH_END, "", "");
+    private static final long QUEUED_BYTES_MAX = 4 << 20;
 
-    final @Nullable Inbox inbox;
     Deliveries deliveries;
+    /** The position after which the events of the first session begin. */
+    @Nullable
+    Position start;
     /** After a missing base, the next connection has no deltas, so that it cannot fail at the same event. */
     boolean wantsDeltas;
 
     private final Session session;
-    private Position reported = Position.NONE;
-    private boolean isReportDue;
-    private boolean isBatchOpen;
-    private int lineLength;
+    private final Subscriptions subscriptions;
+    /** The lines that wait for room. The node stops after 1 MiB of them, because they are not reported. */
+    private final Queue<String> held = new ArrayDeque<>();
 
-    EventFlow(Session session, @Nullable Inbox inbox) {
+    private boolean isReportDue;
+
+    EventFlow(Session session, Subscriptions subscriptions, @Nullable Position start) {
         this.session = session;
-        this.inbox = inbox;
-        wantsDeltas = inbox != null;
-        deliveries = new Deliveries(inbox != null, this::deliver);
+        this.subscriptions = subscriptions;
+        this.start = start;
+        wantsDeltas = start == null;
+        deliveries = new Deliveries(start, subscriptions::route);
     }
 
     void welcome(JsonNode welcome) {
         deliveries.welcome(welcome);
-        wantsDeltas = inbox != null;
-        reported = Position.NONE;
+        wantsDeltas = start == null;
+    }
+
+    /** The next connection sends the held lines again. */
+    void detach() {
+        held.clear();
     }
 
     void forgetSession() {
-        deliveries = new Deliveries(inbox != null, this::deliver);
+        start = null;
+        deliveries = new Deliveries(null, subscriptions::route);
+        subscriptions.suspend();
+    }
+
+    boolean isHeldBack() {
+        return !held.isEmpty();
     }
 
     /** Returns false if the connection must be replaced. */
-    boolean take(JsonNode line, int length) {
-        lineLength = length;
-        if (isBatchOpen && deliveries.isWholeBefore(line)) {
-            deliver(BATCH_END);
+    boolean take(JsonNode line, String text) {
+        if (held.isEmpty() && mayProceed()) {
+            return process(line);
+        }
+        held.add(text);
+        return true;
+    }
+
+    /** Processes held lines while there is room. Returns false if the connection must be replaced. */
+    boolean proceed() {
+        while (!held.isEmpty() && mayProceed()) {
+            if (!process(Json.read(held.remove()))) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    private boolean mayProceed() {
+        // A listener that waits for a subscription cannot make the room that its initial values need.
+        long limit = subscriptions.isAwaitedByListener() ? session.settings.bufferBytes() : QUEUED_BYTES_MAX;
+        return !deliveries.awaitsAnswer() && session.dispatcher.hasRoom(limit);
+    }
+
+    private boolean process(JsonNode line) {
+        if (subscriptions.hasOpenBatch() && deliveries.isWholeBefore(line)) {
+            subscriptions.endBatches();
         }
         if (!deliveries.take(line)) {
             wantsDeltas = false;
             return false;
         }
-        if (isBatchOpen && deliveries.isWhole()) {
-            deliver(BATCH_END);
-        }
+        subscriptions.settle();
         if (!isReportDue) {
             isReportDue = true;
             session.threads().after(SEEN_MS, this::report);
@@ -56,30 +96,10 @@ final class EventFlow {
         return true;
     }
 
-    void deliver(Delivery event) {
-        if (inbox != null) {
-            isBatchOpen = inbox.marksBatches && event.kind() != Delivery.Kind.BATCH_END;
-            inbox.put(event, lineLength, deliveries.newest);
-            lineLength = 0;
-        }
-    }
-
-    void publish() {
-        if (inbox != null) {
-            inbox.publish();
-        }
-    }
-
     private void report() {
-        Position seen = inbox == null ? deliveries.newest : inbox.handled(deliveries.newest);
-        boolean isComplete = seen.equals(deliveries.newest);
-        if (session.link != null && seen.isKnown() && (isComplete || !seen.equals(reported))) {
-            session.link.send("{\"seen\":\"" + seen.text() + "\"}");
-            reported = seen;
-        }
-        isReportDue = session.link != null && !isComplete;
-        if (isReportDue) {
-            session.threads().after(SEEN_MS, this::report);
+        isReportDue = false;
+        if (session.link != null && deliveries.newest.isKnown()) {
+            session.link.send("{\"seen\":\"" + deliveries.newest.text() + "\"}");
         }
     }
 }

@@ -25,6 +25,7 @@ public final class Login {
 
     private static final long PAUSE_MS_MIN = 50;
     private static final long PAUSE_MS_MAX = 5_000;
+    private static final long RETRY_MS_MAX = 1_000;
     private static final long SOURCE_MS_MIN = 2_000;
 
     public final Channel channel;
@@ -45,10 +46,6 @@ public final class Login {
         this.identity = identity;
         channel = new Channel(session);
         threads = session.threads();
-    }
-
-    public Identity identity() {
-        return identity;
     }
 
     /** Opens the first session, and blocks until then. */
@@ -76,9 +73,6 @@ public final class Login {
 
     /** Presents other credentials, and blocks until the answer. If they are refused, the previous ones stay in use. */
     public void change(Identity next) {
-        if (next.equals(identity)) {
-            return;
-        }
         try {
             if (!turn.tryAcquire(channel.timeout.toMillis(), TimeUnit.MILLISECONDS)) {
                 throw Failures.of(Failures.DEADLINE, "no node answers, so the user has not changed");
@@ -107,11 +101,27 @@ public final class Login {
     /** If the session has expired, its replacement will present the credentials. */
     private void adopt(Identity next) {
         if (opened == session.generation()) {
-            ask(Map.of("reauthenticate", next.present(threads, channel.timeout.toMillis())));
+            present(next.present(threads, channel.timeout.toMillis()));
         }
         identity = next;
         expiresAt = renewAt = Long.MAX_VALUE;
         checkUser(opened);
+    }
+
+    /** Repeats a login that the cluster cannot decide yet, for example while an authentication handler is away. */
+    private void present(Object shown) {
+        long deadline = Threads.now() + channel.timeout.toMillis();
+        for (long waitMs = PAUSE_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
+            try {
+                ask(Map.of("reauthenticate", shown));
+                return;
+            } catch (QuorateException error) {
+                if (!channel.isPassing(error) || Threads.now() + waitMs >= deadline) {
+                    throw error;
+                }
+                Failures.await(channel.pause(Search.jittered(waitMs)));
+            }
+        }
     }
 
     private void inTurn(Runnable work) {
@@ -194,6 +204,7 @@ public final class Login {
                 return;
             }
             // Only the cluster knows whose token it is, so the program's calls wait until it has named the user.
+            // A login that is postponed is repeated later, so that they do not wait for an absent handler.
             inSession(generation, () -> session.isHeld = true);
             try {
                 ask(Map.of("reauthenticate", shown));

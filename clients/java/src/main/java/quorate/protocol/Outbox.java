@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
+import java.util.function.LongConsumer;
 import org.jspecify.annotations.Nullable;
 import quorate.QuorateException;
 
@@ -15,8 +16,20 @@ final class Outbox {
     /** A node keeps 128 KiB of answers, and the answer to a removal can have a path of 1 KiB. */
     private static final int ACKED_STEP = 64;
 
-    /** The effect of a command that {@code endsWithSession} can safely be repeated in a new session. */
-    record Command(String text, long deadline, boolean endsWithSession, CompletableFuture<Answer> answer) {}
+    /**
+     * The effect of a command that {@code endsWithSession} can safely be repeated in a new session. {@code numbered}
+     * learns its number just before it is first sent.
+     */
+    record Command(
+            String text,
+            long deadline,
+            boolean endsWithSession,
+            CompletableFuture<Answer> answer,
+            LongConsumer numbered) {
+        Command(String text, long deadline, boolean endsWithSession, CompletableFuture<Answer> answer) {
+            this(text, deadline, endsWithSession, answer, number -> {});
+        }
+    }
 
     /** The lowest unanswered number. */
     long first = 1;
@@ -126,8 +139,9 @@ final class Outbox {
         }
     }
 
-    private void flush() {
-        Link link = session.link;
+    void flush() {
+        // A hello has told the next node whether a selection is unfinished, which must remain true.
+        Link link = session.search.isGreeting() ? null : session.link;
         cursor = Math.max(cursor, first);
         while (link != null && pause == null && !session.isHeld && cursor < first + window) {
             Command command = sent.get(cursor);
@@ -140,6 +154,7 @@ final class Outbox {
                     continue;
                 }
                 sent.put(cursor, command);
+                command.numbered().accept(cursor);
             }
             link.send("{\"n\":" + cursor++ + ",\"command\":" + command.text() + "}");
         }

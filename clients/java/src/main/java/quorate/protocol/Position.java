@@ -1,6 +1,7 @@
 package quorate.protocol;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.TextNode;
 import org.jspecify.annotations.Nullable;
 
 /** A position in the log. An index is a position with the ordinal 0. */
@@ -22,6 +23,15 @@ public record Position(long entry, int place, long ordinal) implements Comparabl
                 second < 0 ? 0 : Long.parseLong(text, second + 1, text.length(), 10));
     }
 
+    /** Reads a position that the program has given. */
+    public static Position parse(String text) {
+        Position position = text.matches("\\d{1,14}\\.\\d{1,5}(\\.\\d{1,10})?") ? of(TextNode.valueOf(text)) : NONE;
+        if (!position.isKnown() || position.place >= PLACES || position.ordinal > LAST_ORDINAL) {
+            throw new IllegalArgumentException("'" + text + "' is not a position: write it like 78.3 or 78.3.1");
+        }
+        return position;
+    }
+
     /** Returns the last position of an entry. */
     public static Position endOf(long entry) {
         return new Position(entry, PLACES - 1, LAST_ORDINAL);
@@ -37,7 +47,8 @@ public record Position(long entry, int place, long ordinal) implements Comparabl
         return new Position(entry, place, 0);
     }
 
-    Position endOfCommand() {
+    /** Returns the last position of the command. */
+    public Position endOfCommand() {
         return new Position(entry, place, LAST_ORDINAL);
     }
 

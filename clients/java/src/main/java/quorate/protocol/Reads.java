@@ -60,7 +60,7 @@ final class Reads {
         JsonNode refusal = reply.path("answer").path("refused");
         if (refusal.isMissingNode()) {
             read.reply().complete(reply);
-        } else if (refusal.has("retry_ms")) {
+        } else if (refusal.has("retry_ms") && kind != Read.Kind.LOGIN) {
             session.threads().after(refusal.path("retry_ms").asLong(), () -> {
                 waiting.add(read);
                 flush();

@@ -5,7 +5,6 @@ import com.fasterxml.jackson.databind.node.MissingNode;
 import java.lang.System.Logger.Level;
 import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -38,7 +37,10 @@ public final class Session {
     /** These observers run on the loop. */
     public final Set<Consumer<SessionState>> observers = ConcurrentHashMap.newKeySet();
 
+    public final Subscriptions subscriptions;
+
     final Settings settings;
+    final Dispatcher dispatcher;
     final Outbox outbox = new Outbox(this);
     final Liveness liveness = new Liveness();
     final List<Reads> reads =
@@ -61,6 +63,7 @@ public final class Session {
     long lastRead;
     volatile long openedAt;
 
+    private final Compaction compaction = new Compaction(this);
     private final AtomicInteger generation = new AtomicInteger();
     private final List<CompletableFuture<Answer>> restoring = new ArrayList<>();
     private CompletableFuture<Boolean> opening = new CompletableFuture<>();
@@ -73,11 +76,13 @@ public final class Session {
     private boolean isFailure;
     private boolean isLeaving;
 
-    /** With an inbox, the session serves a subscription, and its only command is the selection. */
-    public Session(Settings settings, @Nullable Inbox inbox) {
+    /** With a start position, the first selection replays the events after it. */
+    public Session(Settings settings, @Nullable Position start) {
         this.settings = settings;
         search = new Search(this, settings);
-        events = new EventFlow(this, inbox);
+        dispatcher = new Dispatcher(settings.threads(), this::readLines);
+        subscriptions = new Subscriptions(this, start != null);
+        events = new EventFlow(this, subscriptions, start);
         settings.threads().onNextTick(this::tick);
     }
 
@@ -146,13 +151,9 @@ public final class Session {
         reads.forEach(Reads::flush);
     }
 
-    /** Gives a new session the selection and the handlers of the old one, and lets calls continue. */
+    /** Gives a new session the selections and the handlers of the old one, and lets calls continue. */
     void restore() {
-        try {
-            events.deliver(new Delivery(Delivery.Kind.RESET, "", "session_renewed"));
-        } catch (QuorateException full) {
-            close(full);
-        }
+        subscriptions.restore();
         registrations.forEach((command, refused) -> {
             var answer = new CompletableFuture<Answer>();
             answer.whenComplete((accepted, error) -> {
@@ -169,11 +170,6 @@ public final class Session {
 
     String hello(@Nullable String secret) {
         greetedAt = System.currentTimeMillis();
-        var properties = new HashMap<>(settings.properties());
-        if (events.inbox != null) {
-            // A second session with this identifier would replace the first.
-            properties.remove("$ClientId");
-        }
         var hello = Json.object(
                 "version",
                 1,
@@ -182,11 +178,14 @@ public final class Session {
                 "features",
                 FEATURES + (events.wantsDeltas ? DELTAS : 0),
                 "properties",
-                properties);
+                settings.properties());
         hello.putAll(settings.hello());
         hello.put("credentials", secret == null ? credentials : "anonymous");
         if (secret == null) {
             openedAt = greetedAt;
+            if (events.start != null) {
+                hello.putAll(Json.variant("from", "position", events.start.text()));
+            }
         } else {
             hello.put("resume", events.deliveries.resume(id, secret));
         }
@@ -230,6 +229,9 @@ public final class Session {
             while (from.equals(link) && !from.lines.isEmpty()) {
                 take(from, from.lines.remove());
             }
+            if (!isLeaving && !events.proceed()) {
+                lost(missingBase());
+            }
         } catch (RuntimeException | StackOverflowError | OutOfMemoryError error) {
             // No later event may be delivered, because one is missing.
             isFailure = true;
@@ -238,7 +240,7 @@ public final class Session {
                     : Failures.of(Failures.MALFORMED, "could not read a line of the node: " + error, false, error);
             leaveIfDone();
         }
-        events.publish();
+        outbox.flush();
         if (from.equals(link) && from.end != null) {
             lost(from.end);
         }
@@ -263,13 +265,24 @@ public final class Session {
             finish(error);
             return;
         }
+        events.forgetSession();
         outbox.restart(error);
         readsOf(Read.Kind.LOGIN).fail(error);
-        events.forgetSession();
         search = new Search(this, settings);
         if (wasOpen) {
             tell(SessionState.EXPIRED);
         }
+    }
+
+    /** Gets all current values again, by a resume without a position. */
+    void reload() {
+        events.deliveries.needsReset = true;
+        Link from = link;
+        threads().onLoop(() -> {
+            if (from != null && from.equals(link)) {
+                lost(Failures.of(Failures.DEADLINE, "current values are missing"));
+            }
+        });
     }
 
     void tell(SessionState state) {
@@ -282,11 +295,9 @@ public final class Session {
         QuorateException reason = end == null ? error : end;
         end = reason;
         isLeaving = true;
+        subscriptions.end(reason, isFailure);
         outbox.fail(reason);
         reads.forEach(kind -> kind.fail(reason));
-        if (events.inbox != null) {
-            events.inbox.end(reason, isFailure);
-        }
         tell(SessionState.CLOSED);
         if (isFailure) {
             ended.completeExceptionally(reason);
@@ -317,8 +328,8 @@ public final class Session {
     private void take(Link from, String text) {
         JsonNode line = Json.read(text);
         if (line.has("p") || line.has("item") || line.has("bulk_end")) {
-            if (!isLeaving && !events.take(line, text.length())) {
-                lost(Failures.of(Failures.DEADLINE, "the base of a delta is missing"));
+            if (!isLeaving && !events.take(line, text)) {
+                lost(missingBase());
             }
         } else if (line.has("ok")) {
             JsonNode range = line.path("ok");
@@ -331,7 +342,7 @@ public final class Session {
         } else if (line.has("r") && line.path("r").asLong() == 0) {
             liveness.pong(line.path("reply"));
         } else if (line.has("r")) {
-            events.deliveries.answered(Position.of(line.path("reply").path("index")), false);
+            events.deliveries.answered(Position.of(line.path("reply").path("index")));
             reads.forEach(kind -> kind.answer(line.path("r").asLong(), line.path("reply")));
         } else if (line.has("asked")) {
             calls.dispatch(threads(), from, line.path("call").asLong(), line.path("asked"));
@@ -353,11 +364,15 @@ public final class Session {
         }
     }
 
+    private static QuorateException missingBase() {
+        return Failures.of(Failures.DEADLINE, "the base of a delta is missing");
+    }
+
     private void answered(Link from, long number, Answer answer) {
         if (end != null) {
             answeredAt = Threads.now();
         }
-        events.deliveries.answered(answer.index(), true);
+        events.deliveries.answered(answer.index());
         outbox.answer(from, number, answer);
     }
 
@@ -371,6 +386,7 @@ public final class Session {
         if (link == null || isLeaving || search.isGreeting()) {
             return;
         }
+        compaction.tick();
         var verdict = liveness.tick(link, !outbox.isEmpty() || reads.stream().anyMatch(Reads::awaitsAnswer));
         if (verdict == Liveness.Verdict.DEAD) {
             lost(Failures.of(Failures.DEADLINE, "the node is silent"));
@@ -401,6 +417,7 @@ public final class Session {
         if (link != null) {
             link.abort();
             link = null;
+            events.detach();
             reads.forEach(Reads::detach);
             if (!isLeaving) {
                 tell(SessionState.DISCONNECTED);

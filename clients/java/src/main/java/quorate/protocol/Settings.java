@@ -4,7 +4,7 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.time.Duration;
 import java.util.Map;
 
-/** What the sessions of a client share. {@code hello} has the fields that the program has chosen. */
+/** The options of a client. {@code hello} has the fields that the program has chosen. */
 public record Settings(
         Threads threads,
         Addresses addresses,
