@@ -14,6 +14,7 @@ import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.Deque;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -41,7 +42,7 @@ final class OrderedJson extends JsonGeneratorDelegate {
     static String write(ObjectMapper mapper, Object value) throws IOException {
         var written = new StringWriter();
         try (JsonGenerator plain = mapper.createGenerator(written)) {
-            plain.setPrettyPrinter(null).enable(Feature.STRICT_DUPLICATE_DETECTION);
+            plain.setPrettyPrinter(null);
             mapper.writeValue(new OrderedJson(plain, written.getBuffer()), value);
         }
         return written.toString();
@@ -74,7 +75,7 @@ final class OrderedJson extends JsonGeneratorDelegate {
     }
 
     @Override
-    @Deprecated
+    @SuppressWarnings("deprecation")
     public void writeStartArray(int size) throws IOException {
         writeStartArray(null);
     }
@@ -155,12 +156,26 @@ final class OrderedJson extends JsonGeneratorDelegate {
         if (ended.isUnordered() && getOutputContext().getEntryCount() > 1) {
             delegate.flush();
             List<String> members = members(text.substring(ended.start()));
+            if (getOutputContext().inObject()) {
+                checkKeys(members);
+            }
             members.sort(
                     members.stream().allMatch(OrderedJson::isNumber)
                             ? Comparator.<String, BigDecimal>comparing(BigDecimal::new)
                                     .thenComparing(Comparator.naturalOrder())
                             : Comparator.naturalOrder());
             text.replace(ended.start(), text.length(), String.join(",", members));
+        }
+    }
+
+    /** Different keys, such as 1 and "1", can have the same text, and a reader would lose one of the entries. */
+    private void checkKeys(List<String> entries) throws JsonGenerationException {
+        var keys = new HashSet<String>();
+        for (String entry : entries) {
+            String key = entry.substring(0, closingQuote(entry, 0) + 1);
+            if (!keys.add(key)) {
+                throw new JsonGenerationException("two keys of a map are written as " + key, this);
+            }
         }
     }
 
@@ -173,22 +188,28 @@ final class OrderedJson extends JsonGeneratorDelegate {
         var members = new ArrayList<String>();
         int start = 0;
         int depth = 0;
-        boolean isInString = false;
         for (int at = 0; at < content.length(); at++) {
             char letter = content.charAt(at);
-            if (letter == '\\') {
-                at++;
-            } else if (letter == '"') {
-                isInString = !isInString;
-            } else if (!isInString) {
-                depth += letter == '[' || letter == '{' ? 1 : letter == ']' || letter == '}' ? -1 : 0;
-                if (letter == ',' && depth == 0) {
-                    members.add(content.substring(start, at));
-                    start = at + 1;
-                }
+            if (letter == '"') {
+                at = closingQuote(content, at);
+            } else if (letter == '[' || letter == '{') {
+                depth++;
+            } else if (letter == ']' || letter == '}') {
+                depth--;
+            } else if (letter == ',' && depth == 0) {
+                members.add(content.substring(start, at));
+                start = at + 1;
             }
         }
         members.add(content.substring(start));
         return members;
+    }
+
+    private static int closingQuote(String json, int opening) {
+        int at = opening + 1;
+        while (at < json.length() - 1 && json.charAt(at) != '"') {
+            at += json.charAt(at) == '\\' ? 2 : 1;
+        }
+        return Math.min(at, json.length() - 1);
     }
 }
