@@ -27,7 +27,7 @@ class Peer:
         return await asyncio.wait_for(self.lines.get(), STEP_S)
 
     async def send(self, **line: Any) -> None:
-        await self.socket.send(json.dumps(line) + "\n")
+        await self.socket.send(json.dumps(line, separators=(",", ":")) + "\n")
 
     async def answer(self, number: int, answer: Any) -> None:
         await self.send(r=number, reply={"index": "0.0", "answer": answer})

@@ -8,10 +8,10 @@ import ssl
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any
+from unittest.mock import patch
 
 import quorate
 from dev_cluster import ClusterCase, next_value
-from quorate._protocol.session import Session
 
 VALUES: dict[quorate.TopicType, list[Any]] = {
     "json": [{"a": [1, 2**70, "é\u2028\n"]}, None, "text", False],
@@ -25,7 +25,8 @@ VALUES: dict[quorate.TopicType, list[Any]] = {
 class Calls(ClusterCase):
     async def asyncSetUp(self) -> None:
         await super().asyncSetUp()
-        self.client = await self.enterAsyncContext(self.cluster.connect())
+        # Some tests start thousands of writes at once, which a debug build may need minutes for.
+        self.client = await self.enterAsyncContext(self.cluster.connect(write_timeout=None))
 
     async def test_values_of_every_type_come_back(self) -> None:
         async with self.client.subscribe(*VALUES) as events:
@@ -87,16 +88,10 @@ class Calls(ClusterCase):
         self.assertEqual(await self.client.history("past", start=rows[0].time, limit=1), rows[:1])
         self.assertEqual(await self.client.history("past", start=rows[-1].time + timedelta(hours=1)), [])
 
-    async def test_a_slow_loop_keeps_little_and_misses_nothing(self) -> None:
-        await self.client.add("slow", "json", {"CONFLATION": "off"})
-        # It would fail if the node sent all 12 MB.
-        async with self.client.subscribe("slow", buffer_bytes=3 << 20) as events:
-            await asyncio.gather(
-                *(self.client.set("slow", [number, secrets.token_hex(1000)]) for number in range(6000))
-            )
-            await asyncio.sleep(0.5)
-            for number in range(6000):
-                self.assertEqual((await next_value(events)).value[0], number)
+    async def test_a_cancelled_wait_loses_nothing(self) -> None:
+        await self.client.add("slow")
+        async with self.client.subscribe("slow") as events:
+            self.assertEqual([(await anext(events)).kind for _ in range(2)], ["subscribed", "initial"])
             with self.assertRaises(TimeoutError):
                 await asyncio.wait_for(anext(events), 0.05)
             await self.client.set("slow", "after a cancelled wait")
@@ -106,44 +101,51 @@ class Calls(ClusterCase):
     async def test_connections_are_cut_around_the_initial_values(self) -> None:
         paths = [f"cuts/{number}" for number in range(2000)]
         await asyncio.gather(*(self.client.set(path, 0, add=True) for path in paths))
-        own = self.client._session
         for step, lines in enumerate([-1, 0, 1, 2, 3, 1000, 2003], 1):
-            session = CutSession(own.search.urls, None, own.hello, 1 << 24)
-            session.lines = lines
+            client = await self.cluster.connect()
             if lines < 0:
-                # No node has the selection when the session moves.
-                await session.open(15)
-                session._lost({"code": 506})
-            writes = (self.client.set(path, step) for path in paths)
-            await asyncio.gather(session.open(15, "?cuts/"), *writes)
+                client._session._lost({"code": 506})  # No node has the selection when the session moves.
+            self.cut_after(client, lines)
+            writes = asyncio.gather(*(self.client.set(path, step) for path in paths))
+            events, _ = await asyncio.gather(client.subscribe("?cuts/"), writes)
             values: dict[str, int] = {}
             missing = set(paths)
             while missing:
-                event = await next_value(session.events)
+                event = await next_value(events)
                 self.assertGreater(event.value, values.get(event.path, -1), lines)
                 values[event.path] = event.value
                 if event.value == step:
                     missing.remove(event.path)
-            self.assertGreater(session.search.welcome["epoch"], 1)
-            await session.aclose()
+            self.assertGreater(client._session.search.welcome["epoch"], 1)
+            await client.close()
+
+    def cut_after(self, client: quorate.Client, lines: int) -> None:
+        session, take = client._session, client._session._take
+
+        def count(link: Any, text: bytes) -> None:
+            nonlocal lines
+            if (lines := lines - 1) == -1:
+                link.received.clear()
+                session._lost({"code": 506})
+            else:
+                take(link, text)
+
+        self.enterContext(patch.object(session, "_take", count))
 
     async def test_a_topic_dropped_for_slowness_returns_by_a_reset_after_a_move(self) -> None:
         await self.client.add("dropped", "json", {"CONFLATION": "unsubscribe"})
-        own = self.client._session
-        session = Session(own.search.urls, None, own.hello, 3 << 20)
-        self.addAsyncCleanup(session.aclose)
-        await session.open(15, "dropped")
+        dropped = await self.client.subscribe("dropped")
         await asyncio.gather(*(self.client.set("dropped", [number, secrets.token_hex(1000)]) for number in range(8000)))
         async with asyncio.timeout(30):
-            while (await anext(session.events)).reason != "back_pressure":
+            while (await anext(dropped)).reason != "back_pressure":
                 pass
-            session._lost({"code": 506})
-            while (await anext(session.events)).kind != "reset":
+            self.client._session._lost({"code": 506})
+            while (await anext(dropped)).kind != "reset":
                 pass
-            events = [await anext(session.events) for _ in range(3)]
+            events = [await anext(dropped) for _ in range(3)]
         self.assertEqual([event.kind for event in events], ["subscribed", "value", "initial"])
         self.assertEqual((events[1].value[0], events[1].initial), (7999, True))
-        self.assertEqual(await self.client.set("dropped", 0), (await anext(session.events)).version)
+        self.assertEqual(await self.client.set("dropped", 0), (await anext(dropped)).version)
 
     async def test_requests(self) -> None:
         async with self.cluster.connect(self.cluster.urls[1]) as server:
@@ -176,11 +178,20 @@ class Calls(ClusterCase):
     async def test_the_end_of_a_handler_rejects_waiting_requests(self) -> None:
         async with self.client.handle("left") as requests:
             asking = asyncio.create_task(self.client.request("left", 1))
-            while not self.client._session.handlers["requests", "left"].size:
+            while not self.client._session.handlers["requests", "left"].items:
                 await asyncio.sleep(0.01)
         with self.fails(605, "ended"):
             await asking
         self.assertEqual([request async for request in requests], [])
+
+    async def test_the_exception_of_a_handler_does_not_reach_the_sender(self) -> None:
+        with self.assertRaisesRegex(OSError, "secret"):
+            async with self.client.handle("failing") as requests:
+                asking = asyncio.create_task(self.client.request("failing", 1))
+                async for request in requests:
+                    raise OSError(f"secret of {request.path}")
+        with self.fails(605, "^(?!.*secret).*has failed"):
+            await asking
 
     async def test_only_one_writer_sets_the_first_value(self) -> None:
         await self.client.add("first")
@@ -233,20 +244,6 @@ class Calls(ClusterCase):
                 asking = asyncio.create_task(self.client.request("silent", 1))
                 (await anext(requests)).respond(2)
                 self.assertEqual(await asking, 2)
-
-
-class CutSession(Session):
-    """Its connection ends after so many lines."""
-
-    lines = 0
-
-    def _take(self, link: Any, text: bytes) -> None:
-        self.lines -= 1
-        if self.lines == -1:
-            link.received.clear()
-            self._lost({"code": 506})
-        else:
-            super()._take(link, text)
 
 
 class Tls(ClusterCase):

@@ -143,11 +143,6 @@ class Control(ClusterCase):
                 await self.client.set(notice.prefix, "open", add=True)
                 self.assertEqual((await next_value(events)).path, "rooms/7")
 
-    async def test_a_subscription_yields_what_others_select_for_it(self) -> None:
-        async with self.cluster.connect(properties={"reader": "1"}) as reader, reader.subscribe("none") as events:
-            self.assertEqual(await self.client.select_for("pushed", filter="has reader"), 2)
-            self.assertEqual(await self.client.set("pushed", 1, add=True), (await next_value(events)).version)
-
     async def test_an_authentication_handler_decides_also_after_a_lost_connection(self) -> None:
         await self.cluster.add_rules('set authentication handlers ["system" "staff"]')
 

@@ -3,20 +3,22 @@
 import asyncio
 from typing import Any
 
+import quorate
 from dev_cluster import ROOT
 from fake_node import STEP_S, URLS, FakeCase, Peer
+from quorate._protocol.credentials import Credentials, Login
 from quorate._protocol.link import url_of
+from quorate._protocol.selectors import members_of
 from quorate._protocol.session import Session
+from quorate._protocol.subscriptions import Subscriber
 
 LEFT_OUT = {
     # A WebSocket has one stream.
     "bulk-before-its-announcement",
     "initial-values-complete-in-order",
     "value-before-its-topic",
-    # A subscription starts in the present, and its selection is the only command of its session.
+    # A subscription starts in the present.
     "started-in-the-past",
-    "reset-of-nothing",
-    "unfinished-change-holds-the-position",
 }
 
 
@@ -26,7 +28,9 @@ def position(text: str) -> str | None:
 
 class Conversations(FakeCase):
     async def converse(self, text: str) -> None:
-        self.session = Session([url_of(URLS["n1"])], None, {}, 1 << 20 if "program subscribes" in text else None)
+        self.session = Session([url_of(URLS["n1"])], None, {})
+        self.client = quorate.Client(self.session, Login(self.session, Credentials(None, "", None), 30), 30, 30)
+        self.subscriptions: list[Subscriber] = []
         self.addAsyncCleanup(self.session.aclose)
         self.answers: list[asyncio.Future[Any]] = []
         peers: dict[str, Peer] = {}
@@ -51,7 +55,9 @@ class Conversations(FakeCase):
                 case [node, "<", "leaves"]:
                     await asyncio.wait_for(peers[node].socket.wait_closed(), STEP_S)
                 case [node, "<", verb, number, *words]:
-                    self.assertEqual(await peers[node].next(), {"n": int(number), "command": {verb: words}}, line)
+                    sent = await peers[node].next()
+                    arguments = [sent["command"][verb]["selector"]] if words else sent["command"][verb]
+                    self.assertEqual((sent["n"], arguments), (int(number), words), line)
                 case [node, ">", "cut"]:
                     peers[node].socket.transport.close()
                 case [node, ">", "welcome", verdict, *_]:
@@ -62,17 +68,25 @@ class Conversations(FakeCase):
                     await peers[node].send(**line_of(words, facts))
 
     async def program(self, verb: str, words: list[str]) -> None:
-        if verb in ("subscribes", "updates"):
-            self.answers.append(self.session.outbox.submit({"select" if words else "update": words}))
+        if verb == "subscribes":
+            scope = str(len(self.answers))
+            self.subscriptions.append(self.client._subscriber(words[0], scope, members_of(words[0]), 1 << 20))
+            # The conversations expect known topics at once. The library otherwise waits for the selection's `initial`.
+            self.session.subscriptions.attach(self.subscriptions[-1])
+            selection = {"scope": scope, "selector": words[0], "select": True}
+            self.answers.append(self.session.outbox.submit({"select": selection}))
+        elif verb == "updates":
+            self.answers.append(self.session.outbox.submit({"update": []}))
         elif verb == "has":
             for _ in range(int(words[0])):
                 self.assertIn("index", await self.answers.pop(0))
         elif verb == "ends":
             with self.fails(0, "lost acknowledged") if words == ["lost"] else self.fails(int(words[0])):
-                await anext(self.session.events)
+                await self.session.ended
+                self.session.check()
         elif verb == "receives":
             for word in words:
-                event = await anext(self.session.events)
+                event = await anext(self.subscriptions[-1])
                 value = f"{event.path}{':' if event.initial else '='}{event.value}@{event.version.split('.')[0]}"
                 shown = {"subscribed": f"+{event.path}", "value": value, "initial": "current"}
                 self.assertEqual(shown.get(event.kind, event.kind), word)

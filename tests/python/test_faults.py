@@ -117,14 +117,28 @@ class Faults(FakeCase):
         with self.fails(103):
             await self.client.set("a", 1)
 
-    async def test_a_cancelled_subscription_closes_its_connection(self) -> None:
+    async def test_a_cancelled_subscription_is_deselected(self) -> None:
         subscribing = asyncio.create_task(self.client.subscribe("a").__aenter__())
-        peer = await self.greet("n1")
-        await peer.next()
+        scope = (await self.peer.next())["command"]["select"]["scope"]
         subscribing.cancel()
-        await peer.socket.wait_closed()
+        deselection = {"scope": scope, "selector": "?.*//", "select": False}
+        self.assertEqual(await self.peer.next(), {"n": 2, "command": {"select": deselection}})
+        await self.peer.send(ok=[1, 2, "1.0"])
         with self.assertRaises(asyncio.CancelledError):
             await subscribing
+
+    async def test_a_selection_is_repeated_after_a_change_of_roles_and_completed_by_a_reset(self) -> None:
+        subscribing = asyncio.ensure_future(self.client.subscribe("a"))
+        first = await self.peer.next()
+        await self.peer.send(n=1, index="1.0", refused={"code": 203})
+        self.assertEqual(await self.peer.next(), {**first, "n": 2})
+        await self.peer.send(p="3.0", reset={"reason": "purged", "lineage": "9"})
+        await self.peer.send(p="3.0", initial={"request": 0, "bulk": 1})
+        await self.peer.send(item={"t": "7", "path": "a", "type": "json"}, version="1.0", v=5)
+        await self.peer.send(bulk_end={"count": 1})
+        await self.peer.send(ok=[2, 1, "2.0"])
+        batch = await anext((await subscribing).batches())
+        self.assertEqual([(it.kind, it.value) for it in batch], [("subscribed", None), ("value", 5), ("initial", None)])
 
     async def test_a_failed_connect_says_why(self) -> None:
         with self.fails(0, "127.0.0.1.*no answer"):

@@ -37,7 +37,7 @@ class Flights(ClusterCase):
         options = {"properties": {"$Conflation": "off"}}
         with self.assertLogs("quorate") as logs:
             async with (
-                self.cluster.connect(**options) as writer,
+                self.cluster.connect(write_timeout=None, **options) as writer,
                 self.cluster.connect(*reversed(self.cluster.urls), **options) as other,
                 writer.subscribe("?.*//") as first,
                 other.subscribe("?.*//") as second,
@@ -49,7 +49,7 @@ class Flights(ClusterCase):
         order = [tuple(map(int, version.split("."))) for version in acknowledged]
         self.assertTrue(order == sorted(set(order)))
         moves = [count - 1 for count in Counter(record.getMessage().split()[1] for record in logs.records).values()]
-        self.assertEqual([count > 0 for count in moves], [True] * 4)
+        self.assertEqual([count > 0 for count in moves], [True] * 2)
         print(f"\n{len(order)} updates once and in order in {time.monotonic() - start:.0f} s; moves: {moves}")
 
     async def write(self, client: quorate.Client, updates: list[tuple[str, Any]]) -> list[str]:

@@ -98,12 +98,16 @@ class Lines(FakeCase):
 
     async def subscribe(self, value: str) -> tuple[Peer, quorate.Subscription]:
         """Sends the initial value in pieces."""
-        subscribing = asyncio.create_task(self.enterAsyncContext(self.client.subscribe("a")))
-        peer = await self.greet()
+        subscribing = asyncio.create_task(self.client.subscribe("a").__aenter__())
+        peer = self.peer
         await peer.next()
         await peer.send(ok=[1, 1, "2.0"])
         await peer.send(p="2.0", initial={"request": 1, "bulk": 1})
-        item = {"item": {"t": "7", "path": "a", "type": "json"}, "version": "1.0", "v": value}
+        item = {
+            "item": {"t": "7", "path": "a", "type": "json", "properties": {"CONFLATION": "off"}},
+            "version": "1.0",
+            "v": value,
+        }
         text = json.dumps(item, separators=(",", ":"), ensure_ascii=False) + '\n{"bulk_end":{}}\n'
         for piece in (text[:50], text[50:-5], text[-5:]):
             await peer.socket.send(piece)
@@ -128,7 +132,8 @@ class Lines(FakeCase):
         for step in steps:
             base = "1.0" if step == 3 else f"{step - 1}.0"
             await peer.send(p=f"{step}.0", last=True, t="7", d=[[0, 100_001], f'{step}"'], base=base)
-        while len(events._inbox.items) < len(steps):
+        link = self.client._session.outbox.link
+        while link and len(events._inbox.items) + len(link.held) < len(steps):
             await asyncio.sleep(0.05)
         self.assertEqual([int((await next_value(events)).value[100_000:]) for _ in steps], [*steps])
         self.assertLess(tracemalloc.get_traced_memory()[1], 15 << 20)

@@ -13,7 +13,7 @@ from relay import RelayCase
 
 class Outages(RelayCase):
     async def connect(self, **options: Any) -> quorate.Client:
-        options = {"renew_session": True, "reconnect_timeout": 1, "properties": {"test": self.id()}} | options
+        options = {"reconnect_timeout": 1, "properties": {"test": self.id()}} | options
         return await self.enterAsyncContext(self.cluster.connect(self.relay.url, **options))
 
     async def expire(self) -> None:
@@ -64,13 +64,15 @@ class Outages(RelayCase):
             (await anext(requests)).respond(outage)
             self.assertEqual(await asking, outage)
 
-    async def test_by_default_the_client_ends_with_its_session(self) -> None:
+    async def test_without_renewal_the_client_ends_with_its_session(self) -> None:
         client = await self.enterAsyncContext(
-            self.cluster.connect(self.relay.url, reconnect_timeout=1, properties={"test": self.id()})
+            self.cluster.connect(
+                self.relay.url, reconnect_timeout=1, properties={"test": self.id()}, renew_session=False
+            )
         )
         await self.expire()
         self.relay.mend()
-        with self.fails(201):
+        with self.assertLogs("quorate", "WARNING"), self.fails(201):
             await client.set("a", 1)
 
     async def test_a_close_by_an_operator_is_final_even_if_the_client_misses_it(self) -> None:
@@ -142,12 +144,12 @@ class Outages(RelayCase):
         self.relay.bytes_per_s = 50_000
         await client.set("picture", "é" * 200_000, add=True)
         self.assertEqual((await next_value(events)).value, "é" * 200_000)
-        self.assertEqual(self.relay.connections, 2)
+        self.assertEqual(self.relay.connections, 1)
 
 
 class Restores(FakeCase):
     async def test_a_cluster_that_has_lost_acknowledged_changes_gets_a_new_session(self) -> None:
-        connecting = asyncio.ensure_future(quorate.connect(URLS["n1"], token="key", renew_session=True))
+        connecting = asyncio.ensure_future(quorate.connect(URLS["n1"], token="key"))
         peer = await self.accept("n1")
         await peer.next()
         await peer.welcome()

@@ -6,6 +6,7 @@ import sys
 import textwrap
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import patch
 
 import quorate
 import quorate.sync
@@ -82,6 +83,16 @@ class Blocking(ClusterCase):
             self.assertIsNone(other.try_lock("writer:late"))
             self.assertEqual([lock.is_held(), lock.release()], [True, True])
             self.assertGreater(other.exclusive_writer("late", timeout=60).sequence, lock.sequence)
+
+    def test_events_change_threads_in_portions_and_still_form_batches(self) -> None:
+        self.client.transact(quorate.Set(f"portions/{number:03}", number) for number in range(250))
+        with self.client.select("?portions/"), self.client.events() as events:
+            self.client.set("portions/000", "later")
+            with patch.object(events._runner, "run", wraps=events._runner.run) as run:
+                self.assertEqual([next(events).value for _ in range(400)][1::2], list(range(200)))
+            self.assertLess(run.call_count, 5)
+            batches = events.batches()
+            self.assertEqual([len(batches.next(30)) for _ in range(2)], [101, 1])
 
     def test_closing_the_client_ends_the_loops_of_other_threads(self) -> None:
         def serve(requests: quorate.sync.Stream[quorate.sync.Request]) -> None:

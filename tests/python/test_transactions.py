@@ -104,9 +104,8 @@ class Batches(FakeCase):
         return peer
 
     async def test_a_batch_continues_after_a_reconnect_and_includes_a_whole_reset(self) -> None:
-        client, _ = await asyncio.gather(self.enterAsyncContext(quorate.connect(URLS["n1"])), self.greet("n1"))
+        client, peer = await asyncio.gather(self.enterAsyncContext(quorate.connect(URLS["n1"])), self.greet("n1"))
         subscribing = asyncio.create_task(self.enterAsyncContext(client.subscribe("?.*")))
-        peer = await self.greet("n1")
         await peer.next()
 
         async def send_initial(position: str, request: int, value: int) -> None:

@@ -52,7 +52,7 @@ class WebTokens(ClusterCase):
             async with ann.subscribe("users/app:ann/note") as events:
                 self.assertEqual((await next_value(events)).value, "first")
                 before = await expiries()
-                self.assertEqual(list(before.values()), [False, False])
+                self.assertEqual(list(before.values()), [False])
                 is_first = False
                 while not all((after := await expiries()).values()):
                     await asyncio.sleep(0.1)

@@ -8,7 +8,7 @@ from ._api.transactions import Check, Done, Publish, Remove, Set, Step
 from ._client import Client, connect
 from ._protocol.calls import Request
 from ._protocol.credentials import Token
-from ._resources import Opening, Stream, Subscription
+from ._resources import Opening, Selection, Stream, Subscription
 from ._values import (
     Appended,
     Event,
@@ -46,6 +46,7 @@ __all__ = [
     "Remove",
     "Request",
     "Revision",
+    "Selection",
     "SeriesEvent",
     "SeriesPage",
     "SeriesUpdate",

@@ -7,6 +7,7 @@ from os import PathLike
 from ._api.authentication import Authentication
 from ._api.base import open_session
 from ._api.queues import Queues
+from ._api.reading import Reading
 from ._api.requests import Requests
 from ._api.series import Series
 from ._api.sessions import Sessions
@@ -18,13 +19,14 @@ from ._protocol.link import url_of
 from ._resources import Opening, Resource
 
 FEATURES = 8 + 32 + 64 + 512  # Calls, later values, idle heartbeats, and pieces.
+TIMEOUT_S = 30
 
 
-class Client(Writing, Transactions, Series, Queues, Requests, Authentication, Sessions, Resource):
+class Client(Reading, Writing, Transactions, Series, Queues, Requests, Authentication, Sessions, Resource):
     """Made by `connect`, for any number of tasks of one event loop. Changes are applied once and in order."""
 
     async def close(self) -> None:
-        """Ends the session, after at most 2 s for unacknowledged changes. Subscriptions are closed separately."""
+        """Ends the session and its subscriptions, after at most 2 s for unacknowledged changes."""
         await self._session.aclose()
 
 
@@ -35,19 +37,21 @@ def connect(
     token: Token | None = None,
     tls: str | PathLike[str] | ssl.SSLContext | None = None,
     properties: Mapping[str, str] | None = None,
-    timeout: float = 15,
+    timeout: float = TIMEOUT_S,
     reconnect_timeout: float | None = None,
     heartbeat: float | None = None,
-    write_timeout: float | None = None,
+    write_timeout: float | None = TIMEOUT_S,
     silence_timeout: float | None = None,
-    renew_session: bool = False,
+    renew_session: bool = True,
+    decimals: bool = False,
 ) -> Opening[Client]:
     """Opens a session on one of the nodes. Await it, or use it in `async with`. Times are in seconds.
 
     `tls` is the cluster's `ca.pem`, or a context. If `token` is a function, it is called again before a token expires.
     `heartbeat` fixes the interval of heartbeats, which is otherwise 2 s, and 10 s while a session is idle.
-    `timeout` limits connecting and reading, and `write_timeout` limits changes. A node drops a connection that is
-    silent for `silence_timeout`. With `renew_session`, a new session replaces one that has expired or was lost.
+    `timeout` limits connecting, reads and requests, and `write_timeout` limits changes. A node drops a connection that
+    is silent for `silence_timeout`. Unless `renew_session` is false, a new session replaces one that has expired or was
+    lost. With `decimals`, JSON numbers with a fraction or an exponent are read as `Decimal`.
     """
 
     async def open() -> Client:
@@ -68,7 +72,7 @@ def connect(
             hello["silence_ms"] = round(1000 * silence_timeout)
         credentials = Credentials(principal, password, token)
         context = tls if tls is None or isinstance(tls, ssl.SSLContext) else ssl.create_default_context(cafile=tls)
-        session, login = await open_session(urls, context, hello, credentials, timeout, renew_session)
+        session, login = await open_session(urls, context, hello, credentials, timeout, renew_session, decimals)
         return Client(session, login, timeout, write_timeout)
 
     return Opening(open)

@@ -4,7 +4,8 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from typing import Any, Generic, Self, TypeVar
 
-from ._protocol.inbox import EventInbox, Inbox
+from ._protocol.event_queue import EventQueue
+from ._protocol.inbox import Inbox
 from ._values import Event
 
 Item = TypeVar("Item")
@@ -18,8 +19,13 @@ class Resource(ABC):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, exception: object, *_: object) -> None:
+        if exception:
+            await self._fail()
         await self.close()
+
+    async def _fail(self) -> None:  # noqa: B027
+        """An exception is ending the block that uses this resource."""
 
 
 Opened = TypeVar("Opened", bound=Resource, covariant=True)
@@ -38,8 +44,8 @@ class Opening(Generic[Opened]):
         self._opened = await self._open()
         return self._opened
 
-    async def __aexit__(self, *_: object) -> None:
-        await self._opened.close()
+    async def __aexit__(self, *details: object) -> None:
+        await self._opened.__aexit__(*details)
 
 
 class Stream(Resource, AsyncIterator[Item]):
@@ -49,7 +55,11 @@ class Stream(Resource, AsyncIterator[Item]):
         self._inbox, self._close = inbox, close
 
     async def __anext__(self) -> Item:
+        self._check()
         return await anext(self._inbox)
+
+    def _check(self) -> None:
+        """Raises if this stream cannot be read."""
 
     async def close(self) -> None:
         """Stops the arrival of items, and so ends the loops over this stream."""
@@ -64,14 +74,23 @@ class Stream(Resource, AsyncIterator[Item]):
 class Subscription(Stream[Event]):
     """The events of a subscription, for `async for`."""
 
-    _inbox: EventInbox
+    _inbox: EventQueue
 
-    async def __anext__(self) -> Event:
+    def _check(self) -> None:
         if self._inbox.is_grouped:
             raise RuntimeError("this subscription is read in batches: iterate over the result of batches()")
-        return await super().__anext__()
 
     def batches(self) -> Stream[list[Event]]:
         """The remaining events, with a list for the initial values and for each transaction or other change."""
-        self._inbox.group()
+        self._inbox.is_grouped = True
         return Stream(self._inbox, self.close)
+
+
+class Selection(Resource):
+    """Keeps the session subscribed to topics until it is closed."""
+
+    def __init__(self, queue: EventQueue) -> None:
+        self._queue = queue
+
+    async def close(self) -> None:
+        self._queue.end()

@@ -1,4 +1,4 @@
-"""Authentication handlers, and new credentials for an open session: `docs/clients/python-login.md`."""
+"""Authentication handlers, and new credentials for an open session: `docs/secure/handlers.md`."""
 
 import asyncio
 import secrets
@@ -9,9 +9,8 @@ from .._protocol.encoding import Json
 from .._protocol.inbox import PolledInbox
 from .._protocol.session import POLL_MS, POLL_PAUSE_S, Session
 from .._resources import Opening, Stream
-from .._values import QuorateError
-from .base import texts
-from .locks import Locks
+from .base import texts, time_limit
+from .locks import AUTHENTICATOR, Locks
 
 
 class LoginRequest:
@@ -63,23 +62,21 @@ class Authentication(Locks):
     async def reauthenticate(
         self, *, principal: str | None = None, password: str = "", token: Token | None = None
     ) -> None:
-        """Gives the client and its subscriptions the principal, roles and expiry time of other credentials."""
-        credentials = Credentials(principal, password, token)
-        await self._login.change(credentials)
-        for session, login in list(self._subscriptions.items()):
-            try:
-                await login.change(credentials)
-            except QuorateError:
-                if not session.ended.done():
-                    raise
+        """Gives the session the principal, roles and expiry time of other credentials."""
+        await self._login.change(Credentials(principal, password, token))
 
     def authenticator(self, name: str) -> Opening[Stream[LoginRequest]]:
         """The logins that the authentication handler `name` has to decide. Several clients can serve as one handler."""
-        return Opening(lambda: self._authenticator(name))
+
+        async def open() -> Stream[LoginRequest]:
+            async with time_limit(self._timeout, f"the handler {name} was not registered"):
+                return await self._authenticator(name)
+
+        return Opening(open)
 
     async def _authenticator(self, name: str) -> Stream[LoginRequest]:
         session = self._session
-        instance = f"authenticator:{name}@{secrets.token_hex(8)}"
+        instance = f"{AUTHENTICATOR}{name}@{secrets.token_hex(8)}"
         lock = await self._lock(instance, "connection")
 
         async def poll(wait_ms: int = POLL_MS) -> list[LoginRequest]:

@@ -1,15 +1,17 @@
 """The state that all parts of a client share."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from ssl import SSLContext
 from typing import Any, get_args
 
 from .._protocol.credentials import Credentials, Login
 from .._protocol.encoding import Json
+from .._protocol.inbox import Inbox
 from .._protocol.renewal import Renewal
 from .._protocol.session import Session
-from .._values import ReadLevel
+from .._values import QuorateError, ReadLevel
 from .control_order import ControlOrder
 
 Reader = Callable[[Json], Awaitable[Any]]
@@ -19,14 +21,14 @@ class Base:
     def __init__(self, session: Session, login: Login, timeout: float, write_timeout: float | None) -> None:
         self._session, self._login, self._timeout = session, login, timeout
         self._write_timeout = write_timeout
-        self._subscriptions: dict[Session, Login] = {}
+        self._will = Inbox[None]()  # The key under which a renewed session finds the will.
         self._controls = ControlOrder()
         # The locks that a task holds or waits for. Each future is done when its task has given the lock up.
         self._claims: dict[str, asyncio.Future[Json]] = {}
 
     @property
     def session_id(self) -> str:
-        """The ID of the client's session. Subscriptions have separate sessions."""
+        """The ID of the client's session. A renewed session has another one."""
         return self._session.id
 
     async def _write(self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None = None) -> Json:
@@ -45,9 +47,9 @@ async def open_session(
     credentials: Credentials,
     timeout: float,
     renews: bool,
-    buffer_bytes: int | None = None,
+    decimals: bool,
 ) -> tuple[Session, Login]:
-    session = Session(urls, tls, {**hello, "credentials": await credentials.present(timeout)}, buffer_bytes)
+    session = Session(urls, tls, {**hello, "credentials": await credentials.present(timeout)}, decimals)
     try:
         await session.open(timeout)
     except BaseException:
@@ -57,6 +59,15 @@ async def open_session(
     if renews:
         Renewal(session, login).enable()
     return session, login
+
+
+@asynccontextmanager
+async def time_limit(seconds: float, failure: str) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError:
+        raise QuorateError(f"{failure} within {seconds} s (506)", 506) from None
 
 
 def texts(names: Sequence[str]) -> list[str]:

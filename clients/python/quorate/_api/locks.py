@@ -11,6 +11,7 @@ from .._values import QuorateError
 from .base import Base
 
 LockScope = Literal["session", "connection"]
+AUTHENTICATOR = "authenticator:"  # The library acquires these locks again when they are lost.
 
 
 class Lock(Resource):
@@ -32,7 +33,11 @@ class Lock(Resource):
 
     async def lost(self) -> bool:
         """Waits until the lock is lost, and returns True. Returns False if the program releases it first."""
-        await self._claim.has_ended.wait()
+        self._claim.listeners += 1
+        try:
+            await self._claim.has_ended.wait()
+        finally:
+            self._claim.listeners -= 1
         return self.is_lost
 
     async def is_held(self) -> bool:
@@ -70,6 +75,7 @@ class Claim:
         self._is_given_up = False
         self.timeout = timeout
         self.is_lost = False
+        self.listeners = 0
         self._generation = session.generation
         self.has_ended = asyncio.Event()
         self._scopes: set[asyncio.Future[None]] = set()
@@ -105,8 +111,9 @@ class Claim:
             return
         self.is_lost = True
         self.has_ended.set()
+        if not (self.listeners or self.session.is_closed or self.name.startswith(AUTHENTICATOR)):
+            logging.getLogger("quorate").warning("the lock %s was lost with its connection or session", self.name)
         if self._generation != self.session.generation:
-            logging.getLogger("quorate").warning("the lock %s was lost with its session", self.name)
             self._is_given_up = True
             self.forget({"unchanged": True})
 
@@ -131,7 +138,7 @@ class Locks(Base):
         """Waits until this task holds the lock. `scope` is what the lock is lost with, unless it is released."""
         return Opening(lambda: self._lock(name.strip("/"), scope))
 
-    def exclusive_writer(self, branch: str, *, scope: LockScope = "session") -> Opening[Lock]:
+    def exclusive_writer(self, branch: str, *, scope: LockScope = "connection") -> Opening[Lock]:
         """Waits until this session is the only one that may update the topics at and below a path."""
         return self.lock(f"writer:{branch.strip('/')}", scope=scope)
 

@@ -1,17 +1,13 @@
-"""Reading topics: their current values, their history, and subscriptions."""
+"""Reading topics: their current values and their history."""
 
-import asyncio
 import logging
 from datetime import datetime
 from typing import Any
 
 from .._protocol.encoding import Json, decode, milliseconds_of, time_of
-from .._protocol.session import Session
-from .._resources import Opening, Subscription
 from .._values import History, QuorateError, ReadLevel, Revision, Topic
-from .base import Base, open_session
+from .base import Base
 
-BUFFER_BYTES = 256 << 20
 NO_DEFAULT: Any = object()
 
 
@@ -90,44 +86,3 @@ class Reading(Base):
             found.is_complete = False
             logging.getLogger("quorate").warning("the history of %s is incomplete: the log has been purged", path)
         return found
-
-    def subscribe(
-        self, *selectors: str, buffer_bytes: int = BUFFER_BYTES, timeout: float | None = None
-    ) -> Opening[Subscription]:
-        """The current values, then every later change."""
-        union = "#" + "////".join(f">{part}" if part.startswith("/") else part for part in selectors)
-
-        async def open() -> Subscription:
-            session = await self._subscribe(selectors[0] if len(selectors) == 1 else union, buffer_bytes, timeout)
-            return Subscription(session.events, session.aclose)
-
-        return Opening(open)
-
-    async def _subscribe(self, selector: str, buffer_bytes: int, timeout: float | None) -> Session:
-        try:
-            async with asyncio.timeout(timeout) as limit:
-                return await self._open_subscription(selector, buffer_bytes)
-        except TimeoutError:
-            if limit.expired():
-                raise QuorateError(f"the current values did not arrive within {timeout} s (506)", 506) from None
-            raise
-
-    async def _open_subscription(self, selector: str, buffer_bytes: int) -> Session:
-        await self._session.open(self._timeout)  # Fails if the client is closed.
-        # A node slows a session down as a whole, so each subscription has one. With `$ClientId` it would replace ours.
-        search, hello = self._session.search, self._session.hello
-        hello = {**hello, "properties": {key: text for key, text in hello["properties"].items() if key != "$ClientId"}}
-        renews = self._session.renew is not None
-        session, login = await open_session(
-            search.urls[::-1], search.tls, hello, self._login.credentials, self._timeout, renews, buffer_bytes
-        )
-        self._subscriptions[session] = login
-        session.ended.add_done_callback(lambda _: self._subscriptions.pop(session))
-        try:
-            if login.credentials is not self._login.credentials:
-                await login.change(self._login.credentials)  # The client has reauthenticated meanwhile.
-            await session.open(self._timeout, selector)
-        except BaseException:
-            await session.aclose()
-            raise
-        return session

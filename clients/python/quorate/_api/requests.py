@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from typing import Any
+from weakref import WeakSet
 
 from .._protocol.calls import Purpose, Request
 from .._protocol.encoding import Json, decode, encode
@@ -12,6 +13,26 @@ from .._values import MissingTopics, QuorateError, TopicType
 from .base import Base, texts
 
 
+class CallInbox(Inbox[Any]):
+    def __init__(self) -> None:
+        super().__init__()
+        self.taken: WeakSet[Request] = WeakSet()
+
+    def pop(self) -> Any:
+        if isinstance(call := super().pop(), Request):
+            self.taken.add(call)
+        return call
+
+
+class Calls(Stream[Any]):
+    _inbox: CallInbox
+
+    async def _fail(self) -> None:
+        """The exception stays with the program, because its text may contain secrets."""
+        for request in self._inbox.taken:
+            request.reject("the handler has failed")
+
+
 class Requests(Base):
     async def request(
         self,
@@ -19,7 +40,7 @@ class Requests(Base):
         value: object,
         *,
         type: TopicType | None = None,
-        timeout: float = 10,
+        timeout: float | None = None,
         session: str | None = None,
         spread: bool = False,
     ) -> Any:
@@ -28,11 +49,11 @@ class Requests(Base):
         With `spread`, the handlers of a path take turns.
         """
         request: Json = {"path": path, "value": encode(value, type), "session": session, "spread": spread}
-        response = await self._session.read({"request": request}, timeout)
+        response = await self._session.read({"request": request}, self._timeout if timeout is None else timeout)
         return decode(*response.popitem())
 
     async def request_sessions(
-        self, path: str, value: object, *, filter: str, type: TopicType | None = None, timeout: float = 10
+        self, path: str, value: object, *, filter: str, type: TopicType | None = None, timeout: float | None = None
     ) -> dict[str, Any]:
         """Sends a request to all connected sessions that match a filter. Returns each response or `QuorateError`."""
 
@@ -43,7 +64,8 @@ class Requests(Base):
                 return error
 
         encode(value, type)  # An invalid value fails before anything is sent.
-        sessions = (await self._session.read({"recipients": {"path": path, "filter": filter}}, timeout))["sessions"]
+        query = {"recipients": {"path": path, "filter": filter}}
+        sessions = (await self._reader("local", None, timeout)(query))["sessions"]
         return dict(zip(sessions, await asyncio.gather(*map(ask, sessions)), strict=True))
 
     def handle(self, path: str, *, properties: Sequence[str] = ()) -> Opening[Stream[Request]]:
@@ -63,14 +85,14 @@ class Requests(Base):
         session.check()
         if (purpose, path) in session.handlers:
             raise QuorateError(f"this client already has a handler at {path}; use that handler (601)", 601)
-        calls = session.handlers[purpose, path] = Inbox()
+        calls = session.handlers[purpose, path] = CallInbox()
         is_registered = purpose != "session_requests"
 
         async def close() -> None:
             session.handlers.pop((purpose, path)).end()
             session.registrations.pop(calls, None)
             while calls.items:
-                if isinstance(call := calls.items.popleft()[0], Request):
+                if isinstance(call := calls.items.popleft(), Request):
                     call.reject("the handler has ended")
             if is_registered:
                 # Not awaited: the block can be left while no node answers.
@@ -83,4 +105,4 @@ class Requests(Base):
         except BaseException:
             await close()
             raise
-        return Stream(calls, close)
+        return Calls(calls, close)

@@ -1,18 +1,19 @@
-"""Time series: `docs/clients/python-series.md`."""
+"""Time series: `docs/guides/time-series.md`."""
 
 from datetime import datetime
 from typing import Any
 
 from .._protocol.encoding import Json, encode, keyed, milliseconds_of, time_of
 from .._protocol.inbox import PolledInbox
+from .._protocol.selectors import Member
 from .._resources import Opening, Stream
 from .._values import Appended, ReadLevel, SeriesPage, SeriesUpdate, TopicType
-from .reading import BUFFER_BYTES, Reading
 from .series_follower import SeriesFollower
 from .series_pages import SeriesReader
+from .subscribing import BUFFER_BYTES, Subscribing
 
 
-class Series(Reading):
+class Series(Subscribing):
     async def append(
         self,
         path: str,
@@ -68,13 +69,13 @@ class Series(Reading):
         return Opening(lambda: self._follow(path.strip("/"), last, timeout))
 
     async def _follow(self, path: str, last: int, timeout: float | None) -> Stream[SeriesUpdate]:
-        session = await self._subscribe(f">{path}", BUFFER_BYTES, timeout)
-        follower = SeriesFollower(session, path, last, self._timeout if timeout is None else timeout)
+        events = await self._subscribe(f">{path}", [Member(path)], BUFFER_BYTES, timeout)
+        follower = SeriesFollower(self._session, events, path, last, self._timeout if timeout is None else timeout)
         updates = PolledInbox(follower.next)
 
         async def close() -> None:
             updates.end()
-            await session.aclose()
+            events.end()
 
         try:
             updates.put(await follower.first())

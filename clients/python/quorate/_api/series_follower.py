@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 from .._protocol.encoding import Json, time_of
+from .._protocol.event_queue import EventQueue
 from .._protocol.search import TRANSIENT
 from .._protocol.session import POLL_PAUSE_S, Session
 from .._values import Event, QuorateError, SeriesEvent, SeriesUpdate
@@ -13,8 +14,8 @@ INVISIBLE = {301, 401}  # The topic or the permission has just been removed, and
 
 
 class SeriesFollower:
-    def __init__(self, session: Session, path: str, last: int, timeout: float) -> None:
-        self._session = session
+    def __init__(self, session: Session, events: EventQueue, path: str, last: int, timeout: float) -> None:
+        self._session, self._events = session, events
         self._reader = SeriesReader(self._read, path)
         self._last = last
         self._timeout = timeout
@@ -26,7 +27,7 @@ class SeriesFollower:
         return await self._snapshot() if await self._skip_initial_values() else self._empty()
 
     async def next(self) -> list[SeriesUpdate]:
-        event: Event = await anext(self._session.events)
+        event: Event = await anext(self._events)
         if self._expected == 0 and (event.transient or event.kind == "unsubscribed"):
             return []  # Where no series exists, a plain message has a temporary topic and can have any headers.
         if event.kind == "unsubscribed" or (event.kind == "reset" and not await self._skip_initial_values()):
@@ -46,7 +47,7 @@ class SeriesFollower:
     async def _skip_initial_values(self) -> bool:
         """Returns whether the topic exists."""
         exists = False
-        while (event := await anext(self._session.events)).kind != "initial":
+        while (event := await anext(self._events)).kind != "initial":
             exists |= event.kind == "subscribed"
         return exists
 

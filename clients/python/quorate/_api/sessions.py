@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, get_args, get_type_hints
 
@@ -29,12 +30,18 @@ class Sessions(Base):
         """The sessions that match a filter, including disconnected ones."""
         return (await self._list(filter, "linearizable"))[0]
 
+    async def session(self, id: str) -> SessionInfo | None:
+        """The session with this ID, with its roles and properties. None if it has ended."""
+        if not re.fullmatch("[0-9a-fA-F]{16}", id):
+            raise ValueError(f"{id!r:.40} is not the ID of a session, which has 16 hexadecimal digits")
+        return next(iter(await self.sessions(f"$SessionId is '{id.lower()}'")), None)
+
     def watch_sessions(self, filter: str = "all") -> Opening[Stream[SessionEvent]]:
         """An event `present` for each session that matches a filter, then every later change."""
         return Opening(lambda: self._watch(filter))
 
     async def close_sessions(self, *ids: str, filter: str | None = None) -> int:
-        """Closes sessions, and returns their number. A filter never matches this client's own sessions."""
+        """Closes sessions, and returns their number. A filter never matches this client's own session."""
         return await self._control(ids, filter, "close")
 
     async def change_sessions(
@@ -59,9 +66,10 @@ class Sessions(Base):
         """Subscribes other sessions to topics, and returns the number of changed sessions."""
         return await self._control(ids, filter, {"select": {"scope": scope, "selector": selector, "select": True}})
 
-    async def deselect_for(self, selector: str, *ids: str, filter: str | None = None, scope: str = "") -> int:
-        """Unsubscribes other sessions from topics, and returns the number of changed sessions."""
-        return await self._control(ids, filter, {"select": {"scope": scope, "selector": selector, "select": False}})
+    async def deselect_for(self, selector: str, *ids: str, filter: str | None = None, scope: str | None = None) -> int:
+        """Unsubscribes other sessions from topics, by default in all scopes. Returns the number of changed sessions."""
+        scoped = {} if scope is None else {"scope": scope}
+        return await self._control(ids, filter, {"select": {**scoped, "selector": selector, "select": False}})
 
     async def _control(self, ids: Sequence[str], filter: str | None, control: Json | str) -> int:
         if filter is not None and ids:
@@ -77,8 +85,7 @@ class Sessions(Base):
                     raise QuorateError("an earlier change has no answer, so this one was not sent (506)", 506) from None
             if filter is not None:
                 found = await self.sessions(filter)
-                own = {session.id for session in (self._session, *self._subscriptions)}
-                ids = [session.id for session in found if session.id not in own]
+                ids = [session.id for session in found if session.id != self.session_id]
                 await turn.wait()
             return await self._control_in_pages(ids, control, turn)
         finally:

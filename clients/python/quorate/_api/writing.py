@@ -116,6 +116,19 @@ class Writing(Base):
                     return f': {path} has the properties {row.get("properties", {})}; pass them, or add="if_missing"'
         return ""
 
+    async def set_will(
+        self, path: str, value: Any, *, delay: float, type: TopicType | None = None, timeout: float | None = None
+    ) -> None:
+        """The cluster sets this existing topic when it has lost contact with the client for `delay` seconds."""
+        command = {"set_will": {"will": {"path": path, "value": encode(value, type), "delay_ms": round(1000 * delay)}}}
+        await self._write(command, timeout)
+        self._session.registrations[self._will] = command
+
+    async def clear_will(self, *, timeout: float | None = None) -> None:
+        """Deletes the will, if the session has one."""
+        await self._write({"set_will": {}}, timeout)
+        self._session.registrations.pop(self._will, None)
+
     async def remove(self, selector: str, *, timeout: float | None = None) -> int:
         """Removes topics, in several commands if they are many, and returns their number."""
         count, start = 0, None

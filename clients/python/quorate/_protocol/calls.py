@@ -44,8 +44,8 @@ def dispatch(handlers: Handlers, link: Link, call: int, asked: Json) -> None:
     if not inbox:
         is_for_handler = "handler" in asked.get("request", ())
         answer = {"rejected": "this client has no such handler"} if is_for_handler else "no_stream"
-    elif inbox.size >= WAITING_CALLS_MAX:
-        answer = {"rejected": f"{inbox.size} requests wait for the handler"}
+    elif len(inbox.items) >= WAITING_CALLS_MAX:
+        answer = {"rejected": f"{len(inbox.items)} requests wait for the handler"}
     elif missing := asked.get("missing_topics"):
         properties = missing.get("properties", {})
         inbox.put(MissingTopics(missing["selector"], missing["prefix"], missing["session"], properties))

@@ -1,134 +1,195 @@
 """Which events have arrived, and where to resume: `docs/reference/protocol.md`, §6 and §8. It does no IO."""
 
-from collections.abc import Iterator
+from dataclasses import dataclass
 
-from .._values import Event
-from .deltas import DeferredValue, Delta, MissingBaseError, base_of
-from .encoding import Json, Position, decode, position_of, text_of
+from .deltas import MissingBaseError, patched, value_text_of
+from .encoding import Json, Position, position_of, text_of
+from .event_queue import KnownTopic, Update
+from .subscriptions import Subscriber, Subscriptions
 
-# What an `initial` ends: a reset or resume; the session's only selection, its first command; a change by others.
-EVERYTHING, SELECTION, BY_OTHERS = 0, 1, 2**62
+# The request of an `initial` that ends a reset or a resume, and the first of those that end changes by others.
+EVERYTHING, BY_OTHERS = 0, 2**62
+
+
+@dataclass(slots=True)
+class Change:
+    """A change of the selections is unfinished until it is answered and its initial values have arrived."""
+
+    subscriber: Subscriber | None
+    begun: Position
+    index: Position = ()
+    is_delivered: bool = False
 
 
 class Deliveries:
-    def __init__(self, selects: bool) -> None:
+    def __init__(self, subscriptions: Subscriptions) -> None:
         self.lineage = ""
         self.is_resetting = False  # Until everything has arrived anew, there is no position to continue from.
-        # Where the events began, up to where all have arrived, the newest answer, the selection's, the newest event.
-        self._first = self._complete = self._answered = self._selected = self.newest = Position()
-        self._selects = self._owes_initial = selects
-        self._awaited = {SELECTION} if selects else set()
+        self._subscriptions = subscriptions
+        # Where the events began, up to where all have arrived, the newest answer, the last reset, the newest event.
+        self._first = self._complete = self._answered = self._reset_at = self.newest = Position()
+        self._changes: dict[int, Change] = {}  # By request number.
+        self._covered: set[int] = set()  # The changes whose initial values come with those of `EVERYTHING`.
         self._announced: list[int] = []
         self._by_others: int | None = None
-        # By id: the introduction; `until`, up to where its values have arrived; the `base` for deltas; its `version`.
-        self._topics: dict[str, Json] = {}
-        self._too_slow = False  # A topic was unsubscribed for slowness, of which only this node knows.
+        self._topics: dict[str, KnownTopic] = {}  # By ID.
+        self._too_slow: set[str] = set()  # Topics that were unsubscribed for slowness, of which only this node knows.
+        self._has_events = self._was_missing = False
 
     def resume(self) -> Json:
-        is_missing = bool(self._awaited) or (self._selects and not self._selected)
-        position = () if self.is_resetting or self._too_slow else self._first if is_missing else self._complete
+        self._was_missing = bool(self._changes)
+        position = min([self._complete, *(change.begun or self._first for change in self._changes.values())])
         return {
             "lineage": self.lineage,
-            "position": text_of(position) or None,
-            "initial_missing": is_missing,
+            "position": None if self.is_resetting or self._too_slow else text_of(position) or None,
+            "initial_missing": self._was_missing,
             "seen": text_of(max(self._answered, self.newest[:2])) or None,
             "selected_by_others": self._by_others,
         }
 
     def welcome(self, welcome: Json) -> None:
-        if self.resume()["initial_missing"] and welcome["last_request"] >= SELECTION:
-            self._awaited = {EVERYTHING}
         if welcome["lineage"] != self.lineage:
             # Indexes of another lineage may never be reached in this one.
-            self.lineage, self._answered, self.newest = welcome["lineage"], (), ()
+            self.lineage, self._answered, self._reset_at, self.newest = welcome["lineage"], (), (), ()
         self._announced.clear()
-        self.is_resetting |= "reset" in welcome["verdict"]
+        self._covered.clear()
+        is_reset = "reset" in welcome["verdict"]
+        self.is_resetting |= is_reset
+        for request in list(self._changes):
+            if (self._was_missing or is_reset) and request <= welcome["last_request"]:
+                self._cover(request)
 
-    def answered(self, index: Position) -> None:
-        self._answered, self._selected = max(self._answered, index), self._selected or index
+    def changing(self, request: int, subscriber: Subscriber | None) -> None:
+        """A selection, or without a subscriber a deselection, is being sent for the first time."""
+        self._changes[request] = Change(subscriber, self._complete)
 
-    def is_whole(self, following: Json | None = None) -> bool:
-        """Whether no part of a command, and no initial value, is outstanding.
+    def answered(self, index: Position, request: int | None = None, is_refused: bool = False) -> None:
+        self._answered = max(self._answered, index)
+        if request is None or not (change := self._changes.get(request)):
+            return
+        change.index = index
+        if is_refused or change.is_delivered:
+            del self._changes[request]
+            self._covered.discard(request)
+        elif index <= self._reset_at:
+            # The reset has overtaken this answer.
+            self._cover(request)
+            if not self.is_resetting:
+                self._finish(request)
+        self.settle()
+
+    def settle(self, following: Json | None = None) -> None:
+        """Ends the open batches, unless a part of a command or an initial value is outstanding.
 
         The `following` line shows the end of a command whose last event is not for this session.
         """
-        if self._owes_initial or self._announced or self.is_resetting:
-            return False
-        if self._complete >= self.newest:
-            return True
-        if not following or "p" not in following or following.keys() & {"events", "reset", "lagged"}:
-            return False
-        return position_of(following["p"])[:2] > self.newest
+        if not self._subscriptions.is_unsettled or self._covered or self._announced or self.is_resetting:
+            return
+        if self._complete < self.newest:
+            if not following or "p" not in following or following.keys() & {"events", "reset", "lagged"}:
+                return
+            if position_of(following["p"])[:2] <= self.newest:
+                return
+        self._subscriptions.settle()
 
-    def take(self, line: Json, text: bytes) -> Iterator[Event]:
+    def take(self, line: Json, text: bytes) -> None:
+        self.settle(line)
         position = position_of(line["p"]) if "p" in line else ()
         if "item" in line:
-            yield from self._introduce(line["item"], line, text)
+            self._introduce(line["item"], line, text)
         elif "bulk_end" in line:
-            yield from self._delivered()
+            self._delivered()
         elif "events" in line:
             if not self._complete:
                 self.newest = self._complete = self._first = position
         elif "reset" in line:
-            if self._topics or not self._owes_initial:
-                yield Event("reset", reason=line["reset"]["reason"])
-            self.lineage, self._topics, self._too_slow, self._announced = line["reset"]["lineage"], {}, False, []
-            self.newest = self._complete = self._first = position
-            self.is_resetting = self._owes_initial = True
-            self._awaited = {EVERYTHING} | (set() if () < self._selected <= position else self._awaited)
+            self._reset(position, line["reset"])
         elif position >= self.newest or "initial" in line or "unsub" in line:
-            if "d" in line:
-                self._check_base(position, line)
-            self.newest = max(self.newest, position)
+            # This raises before the event counts as received, so that a resume gets it again.
+            self._happened(position, line, text)
+            self.newest, self._has_events = max(self.newest, position), True
             if line.get("last") or "progress" in line or "initial" in line:
                 self._complete = max(self._complete, position)
-            yield from self._happened(position, line, text)
+        self.settle()
 
-    def _check_base(self, position: Position, line: Json) -> None:
-        """Raises before the event counts as received, so that a resume gets it again."""
-        topic = self._topics.get(line["t"])
-        if topic and position > topic["until"] and not (topic.get("base") and topic["version"] == line["base"]):
-            raise MissingBaseError
-
-    def _happened(self, position: Position, line: Json, text: bytes) -> Iterator[Event]:
+    def _happened(self, position: Position, line: Json, text: bytes) -> None:
         if "t" in line:
-            if (topic := self._topics.get(line["t"])) and position > topic["until"]:
-                yield self._value(topic, position, line, text)
+            if (topic := self._topics.get(line["t"])) and position > topic.until:
+                self._value(topic, position, line, text)
         elif "sub" in line:
-            yield from self._introduce(line["sub"], line, text)
+            self._introduce(line["sub"], line, text)
         elif unsub := line.get("unsub"):
-            self._too_slow |= unsub["reason"] == "back_pressure"
             if topic := self._topics.pop(unsub["t"], None):
-                yield Event("unsubscribed", topic["path"], reason=unsub["reason"])
+                if unsub["reason"] == "back_pressure":
+                    self._too_slow.add(unsub["t"])
+                self._subscriptions.remove_topic(topic, unsub["reason"])
         elif "lagged" in line:
-            yield Event("lagged", skipped=line["lagged"]["skipped"])
+            self._subscriptions.lagged(line["lagged"]["skipped"])
         elif "initial" in line:
-            self._announced.append(int(line["initial"]["request"]))
+            self._announced.append(request := int(line["initial"]["request"]))
+            if change := self._changes.get(request):
+                self._subscriptions.attach(change.subscriber)
             if not line["initial"]["bulk"] and len(self._announced) == 1:
-                yield from self._delivered()
+                self._delivered()
 
-    def _introduce(self, topic: Json, line: Json, text: bytes) -> Iterator[Event]:
-        if topic["t"] not in self._topics:
-            self._topics[topic["t"]], topic["until"] = topic, ()
-            yield Event("subscribed", topic["path"])
+    def _introduce(self, fields: Json, line: Json, text: bytes) -> None:
+        if fields["t"] not in self._topics:
+            topic = self._topics[fields["t"]] = KnownTopic(fields["path"], fields["type"], fields.get("properties", {}))
+            self._too_slow.discard(fields["t"])
+            self._subscriptions.add_topic(topic, "item" in line)
             if "v" in line:
                 # One command can set a topic more than once; an initial value is the last one.
-                yield self._value(topic, (*position_of(line["version"]), 2**32), line, text)
+                self._value(topic, (*position_of(line["version"]), 2**32), line, text)
 
-    def _value(self, topic: Json, position: Position, line: Json, text: bytes) -> Event:
-        topic["until"] = position
-        version = text_of(position[:2])
-        delta = Delta(topic["base"], line["d"]) if "d" in line else None
-        value = DeferredValue(topic["type"], delta) if delta else decode(topic["type"], line["v"])
-        if self._selects and "transient" not in line:
-            topic.update(base=delta or base_of(text), version=version)
-        return Event("value", topic["path"], value, version, line.get("h", {}), "item" in line, "transient" in line)
+    def _value(self, topic: KnownTopic, position: Position, line: Json, text: bytes) -> None:
+        if "d" not in line:
+            text = value_text_of(text)
+        elif topic.newest and topic.newest.version == line["base"]:
+            text = patched(topic.newest.text, line["d"])
+        else:
+            raise MissingBaseError
+        is_single = bool(line.get("single") or (line.get("last") and not any(position[2:])))
+        update = Update(topic, text_of(position[:2]), text, line.get("h"), "transient" in line, is_single)
+        topic.until = position
+        if not update.is_transient:
+            topic.newest = update
+        self._subscriptions.update(update, "item" in line)
 
-    def _delivered(self) -> Iterator[Event]:
-        if (newest := max(self._announced, default=0)) > BY_OTHERS:
-            self._by_others = newest - BY_OTHERS
-        self._awaited, self._announced = self._awaited.difference(self._announced), []
-        self.is_resetting &= EVERYTHING in self._awaited
-        if self._owes_initial and not self._awaited:
-            self._owes_initial = False
-            yield Event("initial")
+    def _reset(self, position: Position, reset: Json) -> None:
+        # A session without a position asks for a reset whenever it moves, even if it has never had an event.
+        if self._has_events or reset["reason"] != "asked":
+            self._subscriptions.reset(reset["reason"])
+        self.lineage, self._topics, self._too_slow, self._announced = reset["lineage"], {}, set(), []
+        self.newest = self._complete = self._first = self._reset_at = position
+        self.is_resetting = self._has_events = True
+        self._changes[EVERYTHING] = Change(None, (), position)
+        for request, change in list(self._changes.items()):
+            change.begun = ()
+            if () < change.index <= position:
+                self._cover(request)
+
+    def _cover(self, request: int) -> None:
+        if not (change := self._changes[request]).is_delivered:
+            self._covered.add(request)
+            self._subscriptions.attach(change.subscriber)
+
+    def _delivered(self) -> None:
+        """Several changes can have their initial values in common."""
+        announced, self._announced = self._announced, []
+        for request in announced:
+            if request > BY_OTHERS:
+                self._by_others = request - BY_OTHERS
+            elif request == EVERYTHING:
+                for covered in sorted(self._covered):
+                    self._finish(covered)
+            elif request in self._changes and request not in self._covered:
+                self._finish(request)
+        self.is_resetting &= EVERYTHING in self._changes
+
+    def _finish(self, request: int) -> None:
+        change = self._changes[request]
+        change.is_delivered = True
+        self._covered.discard(request)
+        if change.index:
+            del self._changes[request]
+        self._subscriptions.selected(change.subscriber)

@@ -1,12 +1,17 @@
 """How `quorate.json.1` spells lines, values and positions."""
 
 import base64
+import dataclasses
 import json
 import math
 import operator
-from datetime import UTC, datetime
+import secrets
+from collections.abc import Mapping
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
+from enum import Enum
 from typing import Any
+from uuid import UUID
 
 from .._values import QuorateError, TopicType
 
@@ -15,48 +20,103 @@ Json = dict[str, Any]
 Position = tuple[int, ...]
 MESSAGE_BYTES_MAX = 2_000_000  # A node ends the connection for a message over 2 MiB.
 UNKNOWN_OUTCOMES = {205, 603, 604}
+# The module `json` cannot write a number's own digits. They pass through it as a string between two of these marks.
+DIGITS_MARK = secrets.token_hex(16)
+
+
+def _integer(digits: str) -> int | Decimal:
+    """Legal JSON can have more digits than `int` converts, and no writer should end its readers that way."""
+    return int(digits) if len(digits) < 640 else Decimal(digits)
+
+
+# By whether fractions are read as `Decimal`: a fast decoder, and one for any integer.
+DECODERS = {
+    decimals: [json.JSONDecoder(parse_float=Decimal if decimals else None, parse_int=it) for it in (None, _integer)]
+    for decimals in (False, True)
+}
+ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 def dump(message: object) -> bytes:
-    line = json.dumps(message, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain).encode()
+    line = ENCODER.encode(message).replace(f'"{DIGITS_MARK}<', "").replace(f'>{DIGITS_MARK}"', "").encode()
     if len(line) > MESSAGE_BYTES_MAX:
         raise QuorateError(f"the message has {len(line)} bytes: send values of at most 1 MiB (308)", 308)
     return line
 
 
-def _plain(value: Any) -> Any:
-    """Converts the numbers, booleans and arrays of NumPy, without importing it."""
-    if getattr(getattr(value, "dtype", None), "kind", None) in ("b", "i", "u", "f", "U"):
-        return value.tolist()
+def load(text: bytes, decimals: bool = False) -> Any:
+    """The JSON value at the start of a text."""
+    fast, patient = DECODERS[decimals]
+    decoded = text.decode().lstrip()
+    try:
+        return fast.raw_decode(decoded)[0]
+    except (ValueError, ArithmeticError):
+        try:
+            return patient.raw_decode(decoded)[0]
+        except ArithmeticError:
+            return load(text)  # An exponent is too large for `Decimal`.
+
+
+def plain(value: Any) -> Any:
+    """A copy that `dump` can write. Raises for what would not come back as it was meant."""
+    match value:
+        case Enum():
+            return plain(value.value)
+        case str() | int() | None:
+            return value
+        case float() | Decimal() if not (value.is_finite() if isinstance(value, Decimal) else math.isfinite(value)):
+            raise ValueError(f'JSON has no {value}: write None, or use a topic of the type "double"')
+        case float():
+            return value
+        case Mapping():
+            return {key if type(key) is str else _key(key): plain(member) for key, member in value.items()}
+        case list() | tuple():
+            return [plain(element) for element in value]
+        case Decimal():
+            return f"{DIGITS_MARK}<{value}>{DIGITS_MARK}"
+        case date() | time():
+            return value.isoformat()
+        case UUID():
+            return str(value)
+        case _ if dataclasses.is_dataclass(value) and not isinstance(value, type):
+            return {field.name: plain(getattr(value, field.name)) for field in dataclasses.fields(value)}
+        case _ if getattr(getattr(value, "dtype", None), "kind", None) in ("b", "i", "u", "f", "U"):
+            return plain(value.tolist())  # The numbers, booleans and arrays of NumPy.
     raise TypeError(f"a value of the type {type(value).__name__} cannot be written as JSON")
 
 
-def load(line: bytes) -> Any:
-    try:
-        return json.loads(line)
-    except ValueError:
-        # Legal JSON can have more digits than `int` converts, and no writer should end its readers that way.
-        return json.loads(line, parse_int=lambda digits: int(digits) if len(digits) < 640 else Decimal(digits))
+def _key(key: object) -> str:
+    if (text := _text(key)) is None:
+        raise TypeError(f"the keys of a JSON object are strings, but one is {key!r:.40}: convert it with str()")
+    return text
+
+
+def _text(value: object) -> str | None:
+    """None unless JSON spells the value as a string."""
+    text = plain(value) if isinstance(value, str | Enum | date | time | UUID) else None
+    return text if isinstance(text, str) and not text.startswith(DIGITS_MARK) else None
 
 
 def encode(value: Any, type: TopicType | None) -> Json:
     """Checks the value, since a node ends the connection for a response that it cannot read."""
     type = type or ("binary" if isinstance(value, bytes | bytearray | memoryview) else "json")
-    if type == "json" or (type == "string" and isinstance(value, str)):
-        return {type: value}
+    if type == "json":
+        return {type: plain(value)}
     if value is None and type in ("string", "int64", "double"):
         return {type: None}
+    if type == "string" and (text := _text(value)) is not None:
+        return {type: text}
     if type == "binary":
         return {type: base64.b64encode(value).decode()}
-    if type == "double":
+    if type == "double" and not isinstance(value, bool):
         return {type: float(value) if math.isfinite(value) else json.dumps(float(value))}
-    if type == "int64" and -(2**63) <= operator.index(value) < 2**63:
+    if type == "int64" and not isinstance(value, bool) and -(2**63) <= operator.index(value) < 2**63:
         return {type: int(value)}
     raise ValueError(f"{value!r:.40} is not a value of the type {type!r}: use json, string, binary, int64 or double")
 
 
 def decode(type: str, value: Any) -> Any:
-    if type in ("json", "string") or not isinstance(value, str):
+    if type in ("json", "string") or value is None:
         return value
     return int(value) if type == "int64" else float(value) if type == "double" else base64.b64decode(value)
 
@@ -77,8 +137,8 @@ def time_of(milliseconds: int) -> datetime:
         return datetime.max.replace(tzinfo=UTC)
 
 
-def milliseconds_of(time: datetime) -> int:
-    return round(1000 * time.timestamp())
+def milliseconds_of(moment: datetime) -> int:
+    return round(1000 * moment.timestamp())
 
 
 def keyed(command: Json, idempotency_key: str | None) -> Json:

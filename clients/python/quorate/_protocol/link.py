@@ -45,6 +45,7 @@ class CountingConnection(ClientConnection):
 class Link:
     def __init__(self, socket: CountingConnection) -> None:
         self.received: deque[bytes] = deque()
+        self.held: deque[bytes] = deque()  # Events that wait for room in the backlog. A resume gets them again.
         self.silence = self.pinged = 0  # Ticks since the last message: now, and at the ping.
         self.idle_ms = 0  # The longer interval that the last heartbeat has announced.
         self.abort, self._socket = socket.transport.abort, socket

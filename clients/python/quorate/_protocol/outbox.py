@@ -10,13 +10,16 @@ from .link import Link
 
 ACKED_STEP = 64  # A node keeps 128 KiB of answers, and that of a removal can have a path of 1 KiB.
 # The effects of these commands end with their session, so a new session can safely repeat them.
-SESSION_BOUND = (b'{"select"', b'{"register_handler"', b'{"unregister_handler"', b'{"acquire_lock"', b'{"release_lock"')
+SESSION_BOUND = tuple(
+    b'{"%b"' % kind for kind in b"select register_handler unregister_handler acquire_lock release_lock set_will".split()
+)
 
 
 class Outbox:
     """A command keeps its number on every connection, so it is applied once."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_numbered: Callable[[int, bytes], None]) -> None:
+        self._on_numbered = on_numbered
         self.first = self._cursor = 1  # The lowest unanswered number, and the next one to send.
         self.link: Link | None = None
         self._window = 0
@@ -132,3 +135,4 @@ class Outbox:
             elif not (entry := self._waiting.popitem(last=False))[0].done():
                 self._sent[self._cursor] = entry
                 self._unsent.discard(entry[0])
+                self._on_numbered(self._cursor, entry[1])

@@ -4,9 +4,9 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from ssl import SSLCertVerificationError, SSLContext
+from ssl import SSLCertVerificationError, SSLContext, SSLError
 
-from websockets import WebSocketException
+from websockets import InvalidStatus, WebSocketException
 
 from .._values import QuorateError
 from .encoding import Json, error_of
@@ -20,6 +20,18 @@ PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 1.0
 ADDRESSES_MAX = 64
 TRANSIENT = {106, 202, 209, 210, 216, 220, 223, *range(502, 510), 599}  # 202, 223: another connection has the session.
 ENDED = {201, 206, 222}
+NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # How OpenSSL reports an answer in plain text.
+
+
+def remedy_for(failure: Exception | None) -> str | None:
+    """None unless the program's options are wrong, so that no later attempt can succeed."""
+    if isinstance(failure, SSLCertVerificationError):
+        return "check the host, and pass the cluster's ca.pem as tls"
+    if isinstance(failure, SSLError) and getattr(failure, "reason", "") in NOT_TLS:
+        return "this port does not use TLS: configure TLS on the node, or begin the address with http://"
+    if isinstance(failure, InvalidStatus) and "tls-required" in failure.response.headers.get_all("Quorate-Error"):
+        return "this port uses TLS: begin the address with https://"
+    return None
 
 
 class Search:
@@ -78,8 +90,8 @@ class Search:
                 await asyncio.sleep(min(line["refused"].get("retry_ms", 0) / 1000, PAUSE_S_MAX))
         except (OSError, EOFError, ValueError, WebSocketException) as error:
             self.failures[url] = error
-            if not self.welcome and all(isinstance(self.failures.get(u), SSLCertVerificationError) for u in self.urls):
-                raise QuorateError(f"{url}: {error}: check the host, and pass the cluster's ca.pem as tls") from error
+            if not self.welcome and all(remedy_for(self.failures.get(other)) for other in self.urls):
+                raise QuorateError(f"{url}: {error}: {remedy_for(error)}") from error
         finally:
             if link:
                 link.abort()

@@ -13,15 +13,17 @@ from weakref import WeakSet
 
 from websockets import ConnectionClosed
 
-from .._values import Event, QuorateError
+from .._values import QuorateError
+from .backlog import Backlog
 from .calls import Handlers, dispatch
 from .deliveries import Deliveries
 from .deltas import TEXT_DELTAS, MissingBaseError
 from .encoding import Json, dump, error_of, load, position_of, text_of
-from .inbox import EventInbox, Inbox
+from .inbox import Inbox
 from .link import ATTEMPT_S, Link
 from .outbox import Outbox
 from .search import TRANSIENT, Search
+from .subscriptions import Subscriptions
 
 CLOSE_S = 2
 SEEN_S = 0.02
@@ -41,22 +43,22 @@ class LostChangesError(QuorateError):
 
 
 class Session:
-    def __init__(self, urls: list[str], tls: SSLContext | None, hello: Json, buffer_bytes: int | None = None) -> None:
-        """With `buffer_bytes` it serves a subscription, and its only command is the selection."""
-        self.hello, self._buffer_bytes = hello, buffer_bytes
+    def __init__(self, urls: list[str], tls: SSLContext | None, hello: Json, decimals: bool = False) -> None:
+        self.hello, self.decimals = hello, decimals
         self.search = Search(urls, tls, self._greet)
-        self.outbox = Outbox()
+        self.outbox = Outbox(self._numbered)
         self.opened_at = 0.0  # The time of this machine just before the cluster opened the session.
-        self.events = EventInbox(self._report_soon)
+        self.subscriptions = Subscriptions()
+        self.backlog = Backlog(self._conflates, self._proceed)
         self.handlers: Handlers = {}
         self.polled: WeakSet[Inbox[Any]] = WeakSet()  # They end with the session, as the handlers do.
         self.ended: asyncio.Future[None] = asyncio.Future()
-        # The end of the session sets both, so that nothing waits for ever.
-        self._is_connected, self._has_initial = asyncio.Event(), asyncio.Event()
+        self._is_connected = asyncio.Event()  # The end of the session sets it too, so that nothing waits for ever.
+        self._is_greeting = False
         self._end: Json = {}
         self.is_closed = False  # The session has ended without an error.
         self._close_reason: QuorateError | None = None
-        self._deliveries = Deliveries(selects=buffer_bytes is not None)
+        self._deliveries = Deliveries(self.subscriptions)
         self._reads: dict[int, asyncio.Future[Json]] = {}
         self._read_numbers, self._read_permits = itertools.count(1), asyncio.Semaphore(READS_MAX)
         self._request_permits = asyncio.Semaphore(READS_MAX)  # A node counts them apart from other reads.
@@ -74,7 +76,7 @@ class Session:
         self.scopes = {"session": asyncio.Future[None](), "connection": asyncio.Future[None]()}
         self._is_released = asyncio.Event()
         self._is_released.set()
-        self._wants_deltas = buffer_bytes is not None
+        self._wants_deltas = True
         self._reader = self._searcher = self._spawn(self.search.run())
 
     @property
@@ -86,15 +88,12 @@ class Session:
     def reconnect_timeout(self) -> float:
         return float(self.search.welcome["limits"]["reconnect_timeout_ms"] / 1000)
 
-    async def open(self, timeout: float, selector: str | None = None) -> None:
+    async def open(self, timeout: float) -> None:
         try:
             await asyncio.wait_for(self._is_connected.wait(), timeout)
         except TimeoutError:
             reasons = "; ".join(f"{url}: {self.search.failures.get(url, 'no answer')}" for url in self.search.urls)
             raise QuorateError(f"could not open a session within {timeout} s: {reasons}") from None
-        if selector is not None:
-            await self.register(self.events, {"select": {"scope": "", "selector": selector, "select": True}})
-            await self._has_initial.wait()
         self.check()
 
     def check(self) -> None:
@@ -103,8 +102,19 @@ class Session:
             raise error_of(self._end["refused"])
 
     async def register(self, inbox: Inbox[Any], command: Json, timeout: float | None = None) -> None:
-        await self.command(command, timeout)
-        self.registrations[inbox] = command
+        """Sends a command that every later session repeats, until its entry is removed from `registrations`."""
+        while True:
+            try:
+                await self.command(command, timeout)
+                break
+            except QuorateError as error:
+                if error.code != STALE_ROLES:
+                    raise
+        if not inbox.has_ended:
+            self.registrations[inbox] = command
+
+    def settle(self) -> None:
+        self._deliveries.settle()
 
     def hold(self) -> None:
         """Keeps the program's calls waiting while it is unknown which user the session has."""
@@ -127,8 +137,8 @@ class Session:
         self.outbox.restart({"code": error.code, "text": str(error)})
         self.generation += 1
         self._end_scope("session")
-        self._deliveries = Deliveries(selects=self._buffer_bytes is not None)
-        self.events.forget_positions()
+        self._deliveries = Deliveries(self.subscriptions)
+        self.subscriptions.renew()
         self.search = Search(self.search.urls, self.search.tls, self._greet)
 
     async def reopen(self, credentials: Json | str) -> None:
@@ -137,18 +147,26 @@ class Session:
         await self._is_connected.wait()
 
     def restore(self) -> None:
-        """Gives a new session the selection and the handlers of the old one, and lets calls continue."""
-        self._deliver(Event("reset", reason="session_renewed"), 0)
-        for inbox, command in self.registrations.items():
-
-            def check(answer: asyncio.Future[Json], inbox: Inbox[Any] = inbox) -> None:
-                if not answer.cancelled() and (refusal := answer.result().get("refused")):
-                    inbox.end(error_of(refusal))
-
-            answer = self.outbox.submit_first(command)
-            answer.add_done_callback(check)
-            self._restoring.append(answer)
+        """Gives a new session the selections and the handlers of the old one, and lets calls continue."""
+        for inbox in reversed(self.registrations):
+            self._restore(inbox)
         self.release()
+        self.settle()
+
+    def _restore(self, inbox: Inbox[Any]) -> None:
+        def check(answer: asyncio.Future[Json]) -> None:
+            if answer.cancelled() or inbox not in self.registrations or not (refusal := answer.result().get("refused")):
+                return
+            if refusal["code"] == STALE_ROLES:
+                return self._restore(inbox)
+            if not self._end:
+                text = "the new session was refused %s: %s"
+                logging.getLogger("quorate").warning(text, self.registrations.pop(inbox), refusal.get("text"))
+                inbox.end(error_of(refusal))
+
+        answer = self.outbox.submit_first(self.registrations[inbox])
+        answer.add_done_callback(check)
+        self._restoring.append(answer)
 
     async def command(
         self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None = None, *, is_control: bool = False
@@ -208,7 +226,8 @@ class Session:
                 while True:
                     reply = await self._read_once(read, is_login)
                     if isinstance(answer := reply.get("answer", reply), dict) and (refusal := answer.get("refused")):
-                        if "retry_ms" not in refusal:
+                        # The program's calls wait during the renewal of a token, so they get a turn before a retry.
+                        if "retry_ms" not in refusal or (kind == "reauthenticate" and self.outbox.is_held):
                             raise error_of(refusal)
                         await asyncio.sleep(refusal["retry_ms"] / 1000)
                     elif reply:
@@ -256,7 +275,9 @@ class Session:
         if before := self.search.welcome:
             resume = {"session": before["session"], "secret": self.search.secrets[0], **self._deliveries.resume()}
             hello = {**hello, "credentials": "anonymous", "resume": resume}
-            self._reader.cancel()  # What the hello says has to be true until the welcome.
+            # What the hello says has to be true until the welcome.
+            self._reader.cancel()
+            self._is_greeting = True
         else:
             self.opened_at = greeted_at
         try:
@@ -274,12 +295,13 @@ class Session:
                 self._detach()
                 self.id = str(welcome["session"])
                 self.confirmed_at = greeted_at
-                self._wants_deltas = self._buffer_bytes is not None
+                self._wants_deltas = True
                 self._deliveries.welcome(welcome)
                 self.outbox.attach(link, welcome["limits"]["in_flight_max"])
                 self._is_connected.set()
             return line
         finally:
+            self._is_greeting = False
             if self.outbox.link:
                 self._reader = self._spawn(self._serve(self.outbox.link))
 
@@ -287,6 +309,7 @@ class Session:
         beat = self.search.welcome["limits"]["beat_ms"] / 1000 / TICK_S
         confirm_at = time() + CONFIRMATION_S_MIN
         try:
+            self._proceed()
             while link is self.outbox.link:
                 link.silence += 1
                 late = (link.idle_ms / 1000 / TICK_S or beat) + beat / 4
@@ -312,9 +335,6 @@ class Session:
                 if self.renew and link is self.outbox.link and time() >= confirm_at:
                     confirm_at = time() + max(self.reconnect_timeout / CONFIRMATIONS, CONFIRMATION_S_MIN)
                     self._ping(link)
-        except MissingBaseError:
-            self._wants_deltas = False  # The next connection then cannot fail at the same event.
-            self._lost({"code": 506})
         except ConnectionClosed as closed:
             self._lost({"code": closed.rcvd.code - 4000 if closed.rcvd and closed.rcvd.code > 4000 else 506})
 
@@ -324,22 +344,20 @@ class Session:
             link.send(dump({"r": 0, "read": {"level": "stale", "query": "ping"}}))
 
     def _take(self, link: Link, text: bytes) -> None:
-        match line := load(text):
+        match line := load(text, self.decimals):
             case {"p": _} | {"item": _} | {"bulk_end": _}:
-                if self._deliveries.is_whole(line):
-                    self.events.end_batch()
-                for event in self._deliveries.take(line, text):
-                    self._deliver(event, len(text) if event.kind == "value" else len(event.path) + 64)
-                if self._deliveries.is_whole():
-                    self.events.end_batch()
-                self._report_soon()
+                if link.held or self.backlog.is_full:
+                    link.held.append(text)
+                else:
+                    self._take_event(line, text)
             case {"ok": [first, count, index]}:
                 entry, place = position_of(index)
                 for step in range(count):
-                    self._deliveries.answered(position := divmod((entry << 16) + place + step, 1 << 16))
+                    position = divmod((entry << 16) + place + step, 1 << 16)
+                    self._deliveries.answered(position, first + step)
                     self.outbox.answer(first + step, {"index": text_of(position)})
             case {"n": number, "index": index}:
-                self._deliveries.answered(position_of(index))
+                self._deliveries.answered(position_of(index), number, "refused" in line)
                 self.outbox.answer(number, line)
             case {"r": 0, "reply": reply}:
                 if link.ping_sent_at and reply["answer"] == "pong" and not reply.get("stale"):
@@ -362,25 +380,34 @@ class Session:
             case {"close": close}:
                 self._lost(close)
 
-    def _deliver(self, event: Event, size: int) -> None:
-        if self._buffer_bytes is None or self._close_reason:
-            return
-        if self.events.size + size > self._buffer_bytes:
-            text = f"over {self._buffer_bytes} bytes of events are unread; select less, or raise buffer_bytes"
-            raise QuorateError(text)
-        self.events.put(event, size, self._deliveries.newest)
-        if event.kind == "initial":
-            self._has_initial.set()
+    def _numbered(self, number: int, command: bytes) -> None:
+        if command.startswith(b'{"select"'):
+            change = load(command)["select"]
+            subscriber = self.subscriptions.by_scope.get(change["scope"]) if change["select"] else None
+            self._deliveries.changing(number, subscriber)
 
-    def _report_soon(self) -> None:
+    def _take_event(self, line: Json, text: bytes) -> None:
+        try:
+            self._deliveries.take(line, text)
+        except MissingBaseError:
+            self._wants_deltas = False  # The next connection then cannot fail at the same event.
+            self._lost({"code": 506})
         self._report = self._report or asyncio.get_running_loop().call_later(SEEN_S, self._report_seen)
 
+    def _proceed(self) -> None:
+        """Takes the events that have waited for room in the backlog."""
+        while (link := self.outbox.link) and link.held and not (self.backlog.is_full or self._is_greeting):
+            text = link.held.popleft()
+            self._take_event(load(text), text)
+
+    async def _conflates(self) -> bool:
+        return bool((await self.read("session_info", ATTEMPT_S))["properties"].get("$Conflation") != "off")
+
     def _report_seen(self) -> None:
-        """A node sends 1 MiB of events beyond this. Before the initial values are complete, nobody takes any."""
+        """A node sends 1 MiB of events beyond this."""
         self._report = None
-        seen = self.events.taken if self.events.items and self._has_initial.is_set() else self._deliveries.newest
-        if self.outbox.link and seen and not self._searcher.cancelling():
-            self.outbox.link.send(dump({"seen": text_of(seen)}))
+        if self.outbox.link and self._deliveries.newest and not self._searcher.cancelling():
+            self.outbox.link.send(dump({"seen": text_of(self._deliveries.newest)}))
 
     def _lost(self, close: Json) -> None:
         if close["code"] not in TRANSIENT:
@@ -407,6 +434,8 @@ class Session:
         if error and not self._end and self.renew and self.renew(error):
             return
         error = self._close_reason or error
+        if error and self.id and not self._end:
+            logging.getLogger("quorate").warning("session %s has ended: %s", self.id, error)
         reason = error or QuorateError("the client is closed: connect again")
         self.is_closed |= not (self._end or error)
         self._end = self._end or {"refused": {"code": reason.code, "text": str(reason)}}
@@ -415,10 +444,10 @@ class Session:
         self._end_scope("session")
         self._is_released.set()
         self._is_connected.set()
-        self._has_initial.set()
         self._reader.cancel()
         self._searcher.cancel()
-        self.events.end(error)
+        self.backlog.stop()
+        self.subscriptions.end(error)
         for inbox in (*self.handlers.values(), *self.polled):
             inbox.end(error)
         if not self.ended.done():

@@ -2,6 +2,6 @@
 
 from ._client import Client, connect
 from ._queues import Job
-from ._wrappers import Lock, LoginRequest, Request, Stream, Subscription
+from ._wrappers import Lock, LoginRequest, Request, Selection, Stream, Subscription
 
-__all__ = ["Client", "Job", "Lock", "LoginRequest", "Request", "Stream", "Subscription", "connect"]
+__all__ = ["Client", "Job", "Lock", "LoginRequest", "Request", "Selection", "Stream", "Subscription", "connect"]

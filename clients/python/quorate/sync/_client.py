@@ -9,10 +9,21 @@ from typing import Concatenate, TypeVar
 from .. import _client, _resources
 from .._api import locks
 from .._api.locks import LockScope
-from .._api.reading import BUFFER_BYTES
+from .._api.subscribing import BUFFER_BYTES
 from ._queues import Job, work
 from ._runner import Runner, runner
-from ._wrappers import Item, Lock, LoginRequest, Parameters, Request, Resource, Stream, Subscription, blocking
+from ._wrappers import (
+    Item,
+    Lock,
+    LoginRequest,
+    Parameters,
+    Request,
+    Resource,
+    Selection,
+    Stream,
+    Subscription,
+    blocking,
+)
 
 Async = _client.Client
 Given = TypeVar("Given")
@@ -40,17 +51,20 @@ class Client(Resource[Async]):
 
     @property
     def session_id(self) -> str:
-        """The ID of the client's session. Subscriptions have separate sessions."""
+        """The ID of the client's session. A renewed session has another one."""
         return self._inner.session_id
 
     add = blocking(Async.add)
     set = blocking(Async.set)
     publish = blocking(Async.publish)
     remove = blocking(Async.remove)
+    set_will = blocking(Async.set_will)
+    clear_will = blocking(Async.clear_will)
     transact = blocking(Async.transact)
     get = blocking(Async.get)
     fetch = blocking(Async.fetch)
     history = blocking(Async.history)
+    batches = _records(Async.batches)
 
     append = blocking(Async.append)
     edit = blocking(Async.edit)
@@ -66,6 +80,7 @@ class Client(Resource[Async]):
     reauthenticate = blocking(Async.reauthenticate)
     authenticator = _streaming(Async.authenticator, LoginRequest)
 
+    session = blocking(Async.session)
     sessions = blocking(Async.sessions)
     watch_sessions = _records(Async.watch_sessions)
     close_sessions = blocking(Async.close_sessions)
@@ -80,6 +95,16 @@ class Client(Resource[Async]):
         inner = self._runner.open(
             lambda: self._inner.subscribe(*selectors, buffer_bytes=buffer_bytes, timeout=timeout), self._inner
         )
+        return Subscription(self._runner, inner, lambda _, event: event)
+
+    def select(self, *selectors: str, timeout: float | None = None) -> Selection:
+        """Subscribes the session to topics whose events the program reads only with `events` or `batches`."""
+        inner = self._runner.open(lambda: self._inner.select(*selectors, timeout=timeout), self._inner)
+        return Selection(self._runner, inner)
+
+    def events(self, *, buffer_bytes: int = BUFFER_BYTES) -> Subscription:
+        """The known topics, then all events of the session in their order, also of topics that others have selected."""
+        inner = self._runner.open(lambda: self._inner.events(buffer_bytes=buffer_bytes), self._inner)
         return Subscription(self._runner, inner, lambda _, event: event)
 
     def take_jobs(self, queue: str, *, max: int = 1, wait: float = 0) -> list[Job]:
@@ -97,7 +122,7 @@ class Client(Resource[Async]):
         """Waits until this thread holds the lock. Raises `TimeoutError` after `timeout` seconds."""
         return self._wait_for(self._inner.lock(name, scope=scope), timeout)
 
-    def exclusive_writer(self, branch: str, *, scope: LockScope = "session", timeout: float | None = None) -> Lock:
+    def exclusive_writer(self, branch: str, *, scope: LockScope = "connection", timeout: float | None = None) -> Lock:
         """Waits until this session is the only one that may update the topics at and below a path."""
         return self._wait_for(self._inner.exclusive_writer(branch, scope=scope), timeout)
 

@@ -52,10 +52,13 @@ class Runner:
         """A forked process has the parent's sockets, but not its thread."""
         return os.getpid() != self._process
 
-    def run(self, work: Callable[[], Awaitable[Result]], undo: Callable[[Result], object] | None = None) -> Result:
-        """Waits for `work` on the background thread. Ctrl-C cancels it; `undo` gets a result that came anyway."""
+    def check(self) -> None:
         if self.is_inherited:
             raise QuorateError("this client was connected before the process forked: connect again in each process")
+
+    def run(self, work: Callable[[], Awaitable[Result]], undo: Callable[[Result], object] | None = None) -> Result:
+        """Waits for `work` on the background thread. Ctrl-C cancels it; `undo` gets a result that came anyway."""
+        self.check()
         if threading.current_thread() is self._thread:
             raise QuorateError("an async token callback cannot use a blocking client: pass a plain function")
         outcome: Future[Result] = Future()
@@ -112,7 +115,10 @@ class Runner:
                 logging.getLogger("quorate").warning("a token callback raised %r, and is not called again", error)
 
     async def _close(self, resource: Resource | None) -> None:
-        chosen = [other for other, owner in self._open.items() if resource in (None, other, owner)]
+        if resource and self._open.get(resource) is not resource:
+            chosen = [resource] if resource in self._open else []
+        else:
+            chosen = [other for other, owner in self._open.items() if resource in (None, owner)]
         for other in chosen:
             del self._open[other]
         # A client comes after its handlers, so that they can still reject the requests that wait.

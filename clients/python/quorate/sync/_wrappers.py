@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
@@ -45,8 +46,14 @@ class Resource(Wrapper[Opened]):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, exception: object, *_: object) -> None:
+        if exception and not self._runner.is_inherited:
+            self._runner.run(self._inner._fail)
         self.close()
+
+
+class Selection(Resource[_resources.Selection]):
+    """Keeps the session subscribed to topics until it is closed."""
 
 
 class Stream(Resource[_resources.Stream[Any]], Iterator[Item]):
@@ -55,21 +62,34 @@ class Stream(Resource[_resources.Stream[Any]], Iterator[Item]):
     def __init__(self, runner: Runner, inner: _resources.Stream[Any], wrap: Callable[[Runner, Any], Item]) -> None:
         super().__init__(runner, inner)
         self._wrap = wrap
-        self._unclaimed: deque[Any] = deque()  # They arrived just when their wait was interrupted.
+        # Events are handed over in portions, because a change of threads costs more than an event.
+        self._handed_over: deque[Any] = deque()
+        self._turn = asyncio.Lock()
 
     def next(self, timeout: float | None = None) -> Item:
         """The next item. Raises `TimeoutError` after `timeout` seconds, and `StopIteration` at the end."""
+        self._runner.check()
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while True:
+            try:
+                popped = self._handed_over.popleft()
+            except IndexError:
+                pass
+            else:
+                return self._wrap(self._runner, self._inner._inbox.unpack(popped))
+            try:
+                self._runner.run(lambda: self._hand_over(deadline))
+            except StopAsyncIteration:
+                raise StopIteration from None
 
-        async def take() -> Any:
-            if self._unclaimed:
-                return self._unclaimed.popleft()
-            async with asyncio.timeout(None if self._inner._inbox.items else timeout):
-                return await anext(self._inner)
-
-        try:
-            return self._wrap(self._runner, self._runner.run(take, self._unclaimed.append))
-        except StopAsyncIteration:
-            raise StopIteration from None
+    async def _hand_over(self, deadline: float | None) -> None:
+        """It fills the deque on the background thread, so an interrupted wait loses no item."""
+        inbox = self._inner._inbox
+        async with asyncio.timeout(None if deadline is None else deadline - time.monotonic()), self._turn:
+            self._inner._check()
+            if not self._handed_over:
+                await inbox.wait()
+                self._handed_over.extend(inbox.pop_several())
 
     def __next__(self) -> Item:
         return self.next()
@@ -84,6 +104,8 @@ class Subscription(Stream[Event]):
         """The remaining events, with a list for the initial values and for each transaction or other change."""
 
         async def group() -> _resources.Stream[list[Event]]:
+            self._inner._inbox.put_back(list(self._handed_over))
+            self._handed_over.clear()
             return self._inner.batches()
 
         return Batches(self, self._runner.run(group))
