@@ -28,6 +28,7 @@ impl Roles {
             | Statement::Includes { roles, .. }
             | Statement::MapRoles { roles, .. }
             | Statement::TicketRoles { roles, .. }
+            | Statement::AssignableRoles { roles, .. }
             | Statement::NamedRoles(roles)
             | Statement::AnonymousRoles(roles)
             | Statement::Anonymous { roles, .. } = &line.statement
@@ -45,6 +46,7 @@ impl Roles {
             | Statement::PathPermissions { role, .. }
             | Statement::TemplatePermissions { role, .. }
             | Statement::TicketRoles { role, .. }
+            | Statement::AssignableRoles { role, .. }
             | Statement::Includes { role, .. } = &line.statement
             {
                 defined.insert(role.clone());

@@ -99,7 +99,8 @@ impl Client {
     }
 
     /// Closes or changes sessions on any node, or selects topics for them. Returns the number of sessions that were
-    /// closed or changed. Requires the permission `MODIFY_SESSION`. Changing roles also requires `MODIFY_SECURITY`.
+    /// closed or changed. Requires the permission `MODIFY_SESSION`. Changing roles also requires a rule that makes them
+    /// assignable, or `MODIFY_SECURITY`.
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails. The error code is `InvalidSessionChange` (213) if the change is

@@ -178,13 +178,14 @@ impl CommandRules for ControlSessions {
 
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
         session.may_globally(GlobalPermission::ModifySession)?;
-        match &self.control {
-            SessionControl::Change(change)
-                if changes_rights(change, |key| session.rights.is_bound(key)) =>
-            {
-                session.may_globally(GlobalPermission::ModifySecurity)
-            }
-            _ => Ok(()),
+        let SessionControl::Change(change) = &self.control else { return Ok(()) };
+        let mut roles = change.add_roles.iter().chain(&change.remove_roles);
+        if let Some(role) = roles.find(|role| !session.rights.may_assign(role)) {
+            return Err(Denied::Role(role.clone()));
+        }
+        match change.set.keys().chain(&change.remove).any(|key| session.rights.is_bound(key)) {
+            true => session.may_globally(GlobalPermission::ModifySecurity),
+            false => Ok(()),
         }
     }
 

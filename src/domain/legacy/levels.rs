@@ -194,7 +194,7 @@ impl Statement {
             Self::TrustAuthority { authority, .. } if authority.alternative_name.is_some() => {
                 FAIR_SHARES
             }
-            Self::AdoptSafeDefaults => FeatureLevel::SAFE_DEFAULTS,
+            Self::AdoptSafeDefaults | Self::AssignableRoles { .. } => FeatureLevel::SAFE_DEFAULTS,
             _ if self.needs_level_7() => BUDGETS,
             _ => FeatureLevel::OLDEST,
         }
@@ -213,6 +213,7 @@ impl Statement {
             | Self::ReleaseGroup(_)
             | Self::TicketRoles { .. }
             | Self::AssignableProperties { .. }
+            | Self::AssignableRoles { .. }
             | Self::TemplatePermissions { .. }
             | Self::RemoveTemplatePermissions { .. }
             | Self::LimitBranches { .. }

@@ -5,6 +5,7 @@ use std::fmt;
 use super::permission::{GlobalPermission, PathPermission};
 use super::permission::{Safeguard, Safeguards};
 use super::rights::{Rights, group_of};
+use super::script::quoted;
 use crate::id::TopicId;
 use crate::selector::{Selector, SelectorKind};
 use crate::session::locks::{AUTHENTICATOR, WRITER};
@@ -26,6 +27,8 @@ pub enum Denied {
     HiddenTopic(PathPermission),
     /// A role for which this group of shared subscriptions is reserved.
     Group(String),
+    /// The right to give this role to sessions, or to take it from them.
+    Role(String),
 }
 
 /// Whether sessions of these rights may hold the lock of a name.
@@ -210,6 +213,12 @@ impl fmt::Display for Denied {
             Self::HiddenTopic(permission) => {
                 write!(to, "this needs the permission {permission} for the topic")
             }
+            Self::Role(role) => write!(
+                to,
+                "this needs the permission MODIFY_SECURITY, or this rule for a role R of your session: \
+                 set \"R\" assignable roles [{}]",
+                quoted(role)
+            ),
             Self::Group(group) => {
                 write!(to, "the shared group {group} is reserved for other roles")
             }

@@ -47,6 +47,8 @@ struct Shared {
     templates: Vec<(PathTemplate, PathPermissions)>,
     /// The properties that the templates of any roles name, except those that these roles may assign.
     bound_properties: BTreeSet<String>,
+    /// The roles that these roles may give to sessions, and take from them.
+    assignable_roles: BTreeSet<String>,
     limits: RoleLimits,
     /// Only compared: stored logs apply views anew after a script has switched a safeguard.
     safeguards: Safeguards,
@@ -187,6 +189,13 @@ impl Rights {
     #[must_use]
     pub fn is_bound(&self, property: &str) -> bool {
         self.shared.bound_properties.contains(property)
+    }
+
+    /// Whether the client may give this role to sessions, and take it from them.
+    #[must_use]
+    pub fn may_assign(&self, role: &str) -> bool {
+        self.may_globally(GlobalPermission::ModifySecurity)
+            || self.shared.assignable_roles.contains(role)
     }
 
     /// The assignments that templates make for this client. Clients with the same roles differ in nothing else.
@@ -349,6 +358,7 @@ impl SecurityStore {
         for role in roles.iter().filter_map(|role| self.role(role)) {
             rights.global = rights.global.and(role.global.unwrap_or_default().with_implied());
             rights.bound_properties.retain(|key| !role.assignable.contains(key));
+            rights.assignable_roles.extend(role.assignable_roles.iter().cloned());
             rights.limits = rights.limits.and(role.limits);
             rights.default = rights.default.and(role.paths.unwrap_or_default());
         }

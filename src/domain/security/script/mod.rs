@@ -14,6 +14,7 @@
 //! | `set "R" template "a/{$Subject}" permissions [P …]` | at the path that results for each session, and below |
 //! | `remove "R" permissions for template "a/{$Subject}"` | |
 //! | `set "R" ticket roles ["S" …]` | the role can give these roles to others in tickets |
+//! | `set "R" assignable roles ["S" …]` | the role can give these roles to sessions, and take them away |
 //! | `set "R" assignable properties ["K" …]` | the role can change these properties of templates in sessions |
 //! | `limit each branch below "a" to 100 topics 1 MiB`, `remove limit below "a"` | either number may be left out |
 //! | `limit each identity with role "R" to 5 connections 9 sessions 1 MiB 50 writes per second`, `remove limit for role "R"` | parts may be left out, and a count may be `unlimited` |
@@ -86,45 +87,140 @@ pub struct ScriptLine {
 pub enum Statement {
     AnonymousRoles(Vec<String>),
     NamedRoles(Vec<String>),
-    Permissions { role: String, permissions: GlobalPermissions },
-    DefaultPermissions { role: String, permissions: PathPermissions },
-    PathPermissions { role: String, path: TopicPath, permissions: PathPermissions },
-    RemovePathPermissions { role: String, path: TopicPath },
-    Includes { role: String, roles: Vec<String> },
+    Permissions {
+        role: String,
+        permissions: GlobalPermissions,
+    },
+    DefaultPermissions {
+        role: String,
+        permissions: PathPermissions,
+    },
+    PathPermissions {
+        role: String,
+        path: TopicPath,
+        permissions: PathPermissions,
+    },
+    RemovePathPermissions {
+        role: String,
+        path: TopicPath,
+    },
+    Includes {
+        role: String,
+        roles: Vec<String>,
+    },
     Isolate(TopicPath),
     Deisolate(TopicPath),
-    ReserveGroup { group: String, roles: Vec<String> },
+    ReserveGroup {
+        group: String,
+        roles: Vec<String>,
+    },
     ReleaseGroup(String),
-    LockRole { role: String, by: String },
-    AddPrincipal { name: String, password: Password, roles: Vec<String>, locked_by: Option<String> },
+    LockRole {
+        role: String,
+        by: String,
+    },
+    AddPrincipal {
+        name: String,
+        password: Password,
+        roles: Vec<String>,
+        locked_by: Option<String>,
+    },
     RemovePrincipal(String),
-    AssignRoles { name: String, roles: Vec<String> },
-    SetPassword { name: String, password: Password },
-    VerifyPassword { name: String, password: String },
-    Anonymous { policy: AnonymousPolicy, roles: Vec<String> },
-    TrustProperty { key: String, trust: Trust },
+    AssignRoles {
+        name: String,
+        roles: Vec<String>,
+    },
+    SetPassword {
+        name: String,
+        password: Password,
+    },
+    VerifyPassword {
+        name: String,
+        password: String,
+    },
+    Anonymous {
+        policy: AnonymousPolicy,
+        roles: Vec<String>,
+    },
+    TrustProperty {
+        key: String,
+        trust: Trust,
+    },
     IgnoreProperty(String),
     Handlers(Vec<String>),
-    AddToken { hash: String, principal: String, until_ms: u64 },
+    AddToken {
+        hash: String,
+        principal: String,
+        until_ms: u64,
+    },
     RemoveToken(String),
     RemoveTokensOf(String),
-    TicketRoles { role: String, roles: Vec<String> },
-    AssignableProperties { role: String, keys: Vec<String> },
-    TemplatePermissions { role: String, template: PathTemplate, permissions: PathPermissions },
-    RemoveTemplatePermissions { role: String, template: PathTemplate },
-    LimitBranches { below: TopicPath, quota: Quota },
+    TicketRoles {
+        role: String,
+        roles: Vec<String>,
+    },
+    AssignableProperties {
+        role: String,
+        keys: Vec<String>,
+    },
+    /// The roles that a role can give to sessions, and take from them, without `MODIFY_SECURITY`.
+    AssignableRoles {
+        role: String,
+        roles: Vec<String>,
+    },
+    TemplatePermissions {
+        role: String,
+        template: PathTemplate,
+        permissions: PathPermissions,
+    },
+    RemoveTemplatePermissions {
+        role: String,
+        template: PathTemplate,
+    },
+    LimitBranches {
+        below: TopicPath,
+        quota: Quota,
+    },
     RemoveLimit(TopicPath),
-    LimitIdentities { role: String, limits: RoleLimits },
-    SetSafeguard { safeguard: Safeguard, is_enabled: bool },
+    LimitIdentities {
+        role: String,
+        limits: RoleLimits,
+    },
+    SetSafeguard {
+        safeguard: Safeguard,
+        is_enabled: bool,
+    },
     AdoptSafeDefaults,
-    TrustAuthority { name: String, authority: Authority },
+    TrustAuthority {
+        name: String,
+        authority: Authority,
+    },
     RemoveAuthority(String),
-    TrustIssuer { name: String, issuer: Issuer },
+    TrustIssuer {
+        name: String,
+        issuer: Issuer,
+    },
     RemoveIssuer(String),
-    MapRoles { issuer: String, claim: String, value: String, roles: Vec<String> },
-    UnmapRoles { issuer: String, claim: String, value: String },
-    MapProperty { issuer: String, source: ClaimSource, property: String },
-    UnmapProperty { issuer: String, property: String },
+    MapRoles {
+        issuer: String,
+        claim: String,
+        value: String,
+        roles: Vec<String>,
+    },
+    UnmapRoles {
+        issuer: String,
+        claim: String,
+        value: String,
+    },
+    MapProperty {
+        issuer: String,
+        source: ClaimSource,
+        property: String,
+    },
+    UnmapProperty {
+        issuer: String,
+        property: String,
+    },
 }
 
 /// A password in a script.
@@ -347,6 +443,7 @@ impl Statement {
             | Self::IgnoreProperty(_)
             | Self::TicketRoles { .. }
             | Self::AssignableProperties { .. }
+            | Self::AssignableRoles { .. }
             | Self::TemplatePermissions { .. }
             | Self::RemoveTemplatePermissions { .. }
             | Self::LimitBranches { .. }

@@ -158,6 +158,9 @@ impl fmt::Display for Statement {
                 write!(to, "map issuer {issuer} claim {claim} to {kind} {property}")?;
                 source.prefix.iter().try_for_each(|it| write!(to, " without prefix {}", quoted(it)))
             }
+            Self::AssignableRoles { role, roles } => {
+                write!(to, "set {} assignable roles {}", quoted(role), Names(roles))
+            }
             Self::AssignableProperties { role, keys } => {
                 write!(to, "set {} assignable properties {}", quoted(role), Names(keys))
             }

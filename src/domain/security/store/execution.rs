@@ -126,6 +126,9 @@ impl SecurityStore {
                 self.console_tokens.remove(&hash.to_lowercase());
             }
             Statement::TicketRoles { role, roles } => self.role_mut(role, by)?.ticket_roles = roles,
+            Statement::AssignableRoles { role, roles } => {
+                self.role_mut(role, by)?.assignable_roles = roles
+            }
             Statement::AssignableProperties { role, keys } => {
                 self.role_mut(role, by)?.assignable = keys
             }

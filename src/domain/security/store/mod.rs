@@ -138,6 +138,8 @@ pub(super) struct Role {
     ticket_roles: Vec<String>,
     /// Properties of templates that the role can change in sessions without `MODIFY_SECURITY`.
     pub(super) assignable: Vec<String>,
+    /// Roles that the role can give to sessions, and take from them, without `MODIFY_SECURITY`.
+    pub(super) assignable_roles: Vec<String>,
     locked_by: Option<String>,
 }
 
@@ -346,7 +348,8 @@ impl SecurityStore {
     }
 
     /// Whether a client other than the cluster decides on logins.
-    pub(crate) fn has_control_handlers(&self) -> bool {
+    #[must_use]
+    pub fn has_control_handlers(&self) -> bool {
         self.handlers.iter().any(|handler| handler != SYSTEM_HANDLER)
     }
 

@@ -64,6 +64,7 @@ impl SecurityStore {
         let lists = [&self.anonymous_roles, &self.named_roles, &self.allowed_roles]
             .into_iter()
             .chain(self.roles.values().flat_map(|role| [&role.includes, &role.ticket_roles]))
+            .chain(self.roles.values().map(|role| &role.assignable_roles))
             .chain(self.principals.values().map(|principal| &principal.roles))
             .chain(self.issuers().map(|(_, issuer)| &issuer.roles))
             .chain(self.authorities.values().map(|authority| &authority.roles));

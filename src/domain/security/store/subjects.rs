@@ -163,7 +163,10 @@ impl SecurityStore {
         sources: &[(Source, Option<Vec<String>>)],
     ) -> BTreeMap<&PathTemplate, Holders<'_>> {
         let templates_of = |roles: &[String]| -> BTreeSet<&PathTemplate> {
-            let roles = self.closure(roles);
+            // A control client can give its assignable roles to the users of any source.
+            let assignable = self.roles.values().flat_map(|role| &role.assignable_roles);
+            let roles: Vec<String> = roles.iter().chain(assignable).cloned().collect();
+            let roles = self.closure(&roles);
             let held = self.templates.iter().filter(|(role, _)| roles.contains(role.as_str()));
             held.flat_map(|(_, templates)| templates.keys()).collect()
         };

@@ -28,6 +28,10 @@ impl SecurityStore {
                     keys: role.assignable.clone(),
                 });
             }
+            if !role.assignable_roles.is_empty() {
+                let roles = role.assignable_roles.clone();
+                all.push(Statement::AssignableRoles { role: role_name(), roles });
+            }
             if !role.ticket_roles.is_empty() {
                 let roles = role.ticket_roles.clone();
                 all.push(Statement::TicketRoles { role: role_name(), roles });

@@ -196,7 +196,9 @@ impl<'a> Reader<'a> {
             }
             "includes" => Ok(Statement::Includes { role, roles: self.roles()? }),
             "assignable" => {
-                self.words(&["properties"])?;
+                if self.one_of(&["properties", "roles"])? == "roles" {
+                    return Ok(Statement::AssignableRoles { role, roles: self.roles()? });
+                }
                 let keys = self.names("property", limits::CLAIM_BYTES_MAX)?;
                 let limit = limits::PROPERTIES_MAX;
                 if keys.len() > limit {
