@@ -57,7 +57,7 @@ impl Problem {
     /// A refusal whose status and retry hint follow from its code.
     #[must_use]
     pub(super) fn new(code: ErrorCode, detail: impl ToString) -> Self {
-        OpenRefused::new(code, detail).into()
+        Self::from(OpenRefused::new(code, detail)).with_status(status_of(code))
     }
 
     /// A refusal of which the code says everything.
@@ -91,7 +91,12 @@ impl Problem {
 impl From<OpenRefused> for Problem {
     fn from(refusal: OpenRefused) -> Self {
         let OpenRefused { code, text, retry_ms, .. } = refusal;
-        Self { status: status_of(code), code, detail: code.explained(&text), retry_ms, step: None }
+        let status = match code {
+            // 504 would say that the request may have taken effect, but without a session it has not begun.
+            ErrorCode::Deadline => StatusCode::SERVICE_UNAVAILABLE,
+            _ => status_of(code),
+        };
+        Self { status, code, detail: code.explained(&text), retry_ms, step: None }
     }
 }
 

@@ -93,7 +93,7 @@ async fn point_27_a_wrong_password_denies_and_later_handlers_decide_on_unknown_p
     prepare(&cluster, &gateways, "\"system\" \"staff\"").await;
     // Nobody serves as the handler yet.
     let unknown = log_in(&gateways, "n3", "bob", "known to the handler").await;
-    assert_eq!(unknown.unwrap_err(), ErrorCode::BadCredentials);
+    assert_eq!(unknown.unwrap_err(), ErrorCode::Deadline);
     let ann = log_in(&gateways, "n1", "ann", "right").await.unwrap();
     let refused = soon(ann.authenticator("staff")).await.unwrap_err();
     assert_eq!(refused.code(), Some(ErrorCode::PermissionDenied));
@@ -216,7 +216,7 @@ async fn log_ins_end_in_time_while_the_node_of_their_handler_dies() {
     let is_served = || node.view().sessions().locks().get("authenticator:staff").is_some();
     until("nobody serves as the handler", || !is_served()).await;
     let refused = log_in(&gateways, other, "bob", "known to the handler").await.unwrap_err();
-    assert_eq!(refused, ErrorCode::BadCredentials, "no handler was waited for");
+    assert_eq!(refused, ErrorCode::Deadline, "an absent handler has denied nothing");
 
     // Another session serves as the handler, and one that waits takes its place at once.
     let helper = log_in(&gateways, other, "helper", "helps").await.unwrap();

@@ -31,9 +31,11 @@ def main(program: str, scratch: str, port: str, source: str) -> None:
             cluster.start()
             cluster.ready()
             token = cluster.run("security", "add-token", "admin").strip()
-            cluster.run("security", "apply", "-", stdin='set authentication handlers ["system" "staff"]')
             cluster.run("queues", "put", "py-mail", "--select", "?py-mail//")
             for name, file in itertools.product(clients, PROGRAMS):
+                # While a listed handler is away, a wrong password is retried instead of refused.
+                handlers = '"system" "staff"' if file == "services.py" else '"system"'
+                cluster.run("security", "apply", "-", stdin=f"set authentication handlers [{handlers}]")
                 # With -S, no other installed client can take its place.
                 done = subprocess.run(
                     [sys.executable, "-B", "-S", HERE / file, str(cluster.port("web"))],

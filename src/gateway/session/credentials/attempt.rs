@@ -23,7 +23,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::read::authentication::{Allowance, CredentialsVerdict, ShownCredentials};
 use quorate_runtime::telemetry::{event, metrics};
 
-/// How long a handler that is a client may take. One that has not answered then abstains.
+/// How long a handler that is a client may take. If it has not answered by then, the next one is asked.
 const HANDLER_TIME: Duration = Duration::from_secs(2);
 /// How long all of them may take, in equal parts: clients expect an answer within 3 s.
 const HANDLERS_TIME: Duration = Duration::from_millis(2_400);
@@ -44,6 +44,26 @@ struct Attempt<'a> {
     proposed: &'a BTreeMap<String, String>,
 }
 
+/// A handler that might have allowed the client, but could not be heard. The client can try again.
+struct Unheard<'a> {
+    handler: &'a str,
+    is_connected: bool,
+    /// Another handler has seen the credentials, and has abstained.
+    has_abstention: bool,
+}
+
+impl Unheard<'_> {
+    fn refusal(self) -> OpenRefused {
+        let state = if self.is_connected { "has not answered" } else { "is not connected" };
+        let text = format!(
+            "the authentication handler {} {state}, and no other handler accepts these credentials; \
+             check them, or try again when it is back",
+            self.handler
+        );
+        OpenRefused::new(ErrorCode::Deadline, text)
+    }
+}
+
 /// Decides on a password, or on an anonymous client, which has an empty principal and no password.
 pub(super) async fn by_password(
     context: &Arc<GatewayContext>,
@@ -58,11 +78,23 @@ pub(super) async fn by_password(
         // A directory may accept a password of nobody.
         return Err(attempt.refuse(None).await);
     }
-    match attempt.decide().await? {
-        Some(authenticated) => Ok(authenticated),
-        // Whether one has denied it or none knows it must not be seen.
-        None => Err(attempt.refuse(None).await),
-    }
+    let mut unheard = None;
+    let refused = match attempt.decide(&mut unheard).await {
+        Ok(Some(authenticated)) => return Ok(authenticated),
+        Ok(None) => match unheard.take_if(|it| password.is_none() || !it.has_abstention) {
+            // Nobody has judged a password, so there was no guess.
+            Some(unheard) => return Err(unheard.refusal().into()),
+            // Whether one has denied it or none knows it must not be seen.
+            None => attempt.refuse(None).await,
+        },
+        Err(refused) => refused,
+    };
+    // A stored principal's wrong password gets the same answer as an unknown name, or the answer would tell which exist.
+    Err(match (refused, unheard.filter(|_| password.is_some()).map(Unheard::refusal)) {
+        (NotAuthenticated::Denied(denial), Some(refusal)) => Denial { refusal, ..*denial }.into(),
+        (NotAuthenticated::Undecided(_), Some(refusal)) => refusal.into(),
+        (refused, None) => refused,
+    })
 }
 
 /// Decides on a token that no rule has claimed; `None` if every handler abstains. A refusal never counts as a guess.
@@ -79,16 +111,27 @@ pub(super) async fn by_token(
     let token = Some(token);
     let attempt =
         Attempt { context, client, rules, principal: "", password: None, token, proposed };
-    attempt.decide().await
+    let mut unheard = None;
+    match (attempt.decide(&mut unheard).await?, unheard) {
+        (None, Some(unheard)) => Err(unheard.refusal().into()),
+        (allowed, _) => Ok(allowed),
+    }
 }
 
-impl Attempt<'_> {
-    /// The first handler that does not abstain decides; `None` if all abstain.
-    async fn decide(&self) -> Result<Option<Authenticated>, NotAuthenticated> {
+impl<'r> Attempt<'r> {
+    /// The first handler that does not abstain decides; `None` if none does. Whatever the result, `unheard` gets a handler
+    /// that is absent or was silent.
+    async fn decide(
+        &self,
+        unheard: &mut Option<Unheard<'r>>,
+    ) -> Result<Option<Authenticated>, NotAuthenticated> {
         let handlers = self.rules.store.handlers();
         let clients = handlers.iter().filter(|handler| **handler != SYSTEM_HANDLER).count();
         let time = HANDLER_TIME.min(HANDLERS_TIME / u32::try_from(clients.max(1)).unwrap_or(1));
-        let mut silent = None;
+        let is_absent = |handler: &str| !self.rules.served.iter().any(|it| it == handler);
+        let mut has_abstention = false;
+        let absent = handlers.iter().copied().find(|handler| is_absent(handler));
+        *unheard = absent.map(|handler| Unheard { handler, is_connected: false, has_abstention });
         for handler in handlers {
             if handler == SYSTEM_HANDLER {
                 match self.ask_store().await? {
@@ -96,12 +139,12 @@ impl Attempt<'_> {
                     None => continue,
                 }
             }
-            if !control_handler::is_served(self.context, handler) {
+            if is_absent(handler) {
                 continue;
             }
             let deadline = self.context.clock.now() + time;
             match control_handler::ask(self.context, handler, &self.shown()?, deadline).await {
-                Some(CredentialsVerdict::Abstain) => {}
+                Some(CredentialsVerdict::Abstain) => has_abstention = true,
                 Some(CredentialsVerdict::Allow(allowance)) => {
                     return self.allow(handler, self.principal, allowance).await.map(Some);
                 }
@@ -118,18 +161,14 @@ impl Attempt<'_> {
                         handler,
                         "an authentication handler has not answered in time"
                     );
-                    silent = Some(handler);
+                    *unheard = Some(Unheard { handler, is_connected: true, has_abstention });
                 }
             }
         }
-        match silent {
-            // It may have allowed the client, which can try again.
-            Some(handler) => {
-                let text = format!("the authentication handler {handler} has not answered");
-                Err(OpenRefused::new(ErrorCode::Deadline, text).into())
-            }
-            None => Ok(None),
+        if let Some(unheard) = unheard {
+            unheard.has_abstention = has_abstention;
         }
+        Ok(None)
     }
 
     /// Asks the system handler; none: it abstains.

@@ -41,7 +41,7 @@ struct Holder {
     sequence: Index,
 }
 
-/// Has a handler decide. One that no connected session serves as abstains at once; if the session that does is lost, the
+/// Has a handler decide. One that takes no tokens abstains on them at once. If the session that is asked is lost, the
 /// next one is asked. None: there was no answer until `deadline`.
 pub(super) async fn ask(
     context: &Arc<GatewayContext>,
@@ -50,7 +50,7 @@ pub(super) async fn ask(
     deadline: Instant,
 ) -> Option<CredentialsVerdict> {
     let candidates = || holders(context, handler, shown.token.is_some());
-    if candidates().is_empty() {
+    if candidates().is_empty() && is_served(context, handler) {
         return Some(CredentialsVerdict::Abstain);
     }
     let asked = async {
