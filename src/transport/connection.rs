@@ -394,6 +394,27 @@ impl Connection {
         }
     }
 
+    /// Makes a running client show [signs of life](Self::signs_of_life), or no longer; to be called with each heartbeat.
+    /// Only a WebSocket needs it, because QUIC acknowledges every packet.
+    pub fn watch(&self, is_watched: bool) {
+        #[cfg(feature = "websocket")]
+        if let Inner::WebSocket(end) = &self.inner {
+            end.watch(is_watched);
+        }
+        #[cfg(not(feature = "websocket"))]
+        let _ = is_watched;
+    }
+
+    /// A number that changes whenever something arrives. None while silence proves nothing.
+    #[must_use]
+    pub fn signs_of_life(&self) -> Option<u64> {
+        #[cfg(feature = "websocket")]
+        if let Inner::WebSocket(end) = &self.inner {
+            return end.signs_of_life();
+        }
+        self.packets_received()
+    }
+
     /// Whether the other process has ended: no packet arrives for `silence`, and its machine refuses the port. The refusal
     /// alone proves nothing, because a NAT refuses packets of an unknown flow.
     pub async fn has_remote_exited(&self, silence: Duration) -> bool {

@@ -2,6 +2,7 @@
 
 mod forwarded;
 mod pace;
+mod plain_http;
 mod proxy_protocol;
 mod refused_handshakes;
 mod senders;
@@ -18,7 +19,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Semaphore;
@@ -321,13 +321,14 @@ pub async fn register(
 pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     context: &GatewayContext,
     acceptor: &TlsAcceptor,
-    stream: S,
+    mut stream: S,
     remote: SocketAddr,
     permit: &ConnectionPermit,
 ) -> Option<TlsStream<S>> {
     let (mut stop, mut has_greeted) = (context.supervisor.stop_signal(), false);
     let handshake = async {
-        let greeted = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let begun = plain_http::expect_tls(&mut stream).await?;
+        let greeted = LazyConfigAcceptor::new(begun, stream).await?;
         has_greeted = true;
         greeted.into_stream(Arc::clone(acceptor.config())).await
     };

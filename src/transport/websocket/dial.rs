@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::version::TLS13;
@@ -14,15 +13,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_tungstenite::client_async_with_config;
-use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::ClientRequestBuilder;
 use tokio_tungstenite::tungstenite::http::Uri;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::driver::lost;
 use super::handle::End;
 use super::multiplexer::Side;
-use super::{CLOSE_NORMAL, MESSAGE_BYTES_MAX, SUBPROTOCOL, SocketMessage};
+use super::{CLOSE_NORMAL, MESSAGE_BYTES_MAX, SUBPROTOCOL, SocketMessage, TLS_REQUIRED};
 use crate::connection::Connection;
 use crate::error::{Closed, ConnectError, TlsError};
 use crate::profile::{CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT_MIN};
@@ -111,11 +110,25 @@ impl WebSocketDialer {
         let clock = Clock::system();
         let asked = clock.now();
         let upgrading = Box::pin(client_async_with_config(request, stream, Some(config)));
-        let (socket, _) = upgrading.await.map_err(lost)?;
+        let (socket, _) = upgrading.await.map_err(not_upgraded)?;
         let (end, driver) = End::new(Side::Client, address, clock.since(asked), self.silence);
         // The task ends with the connection; it is not joined.
         drop(Supervisor::new("client").spawn("web socket", driver.run(socket, |_| false)));
         Ok(Connection::over_web_socket(end))
+    }
+}
+
+/// Why there is no WebSocket. A retry at a port that needs TLS would fail for the same reason.
+fn not_upgraded(error: tungstenite::Error) -> Closed {
+    let (name, value) = TLS_REQUIRED;
+    match error {
+        tungstenite::Error::Http(answer)
+            if answer.headers().get(name).is_some_and(|it| it == value) =>
+        {
+            let reason = "the port uses TLS, so its address begins with wss://".to_owned();
+            Closed::Tls { alert: HANDSHAKE_FAILURE, reason }
+        }
+        other => lost(other),
     }
 }
 
@@ -146,7 +159,7 @@ impl From<Message> for SocketMessage {
                 Self::Binary(message.into_data())
             }
             Message::Ping(content) => Self::Ping(content),
-            Message::Pong(_) => Self::Ping(Bytes::new()),
+            Message::Pong(content) => Self::Pong(content),
             Message::Close(Some(CloseFrame { code, reason })) => {
                 Self::Close { code: code.into(), reason: reason.to_string() }
             }
@@ -160,6 +173,7 @@ impl From<SocketMessage> for Message {
         match message {
             SocketMessage::Binary(message) => Self::Binary(message),
             SocketMessage::Ping(content) => Self::Ping(content),
+            SocketMessage::Pong(content) => Self::Pong(content),
             SocketMessage::Close { code, reason } => {
                 Self::Close(Some(CloseFrame { code: code.into(), reason: reason.into() }))
             }

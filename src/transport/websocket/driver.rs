@@ -84,6 +84,7 @@ impl WebSocketDriver {
             let Ok(received) = tokio::time::timeout(silence, stream.next()).await else {
                 return Closed::TimedOut;
             };
+            self.shared.lock().received += 1;
             match received.map(|received| received.map(Into::<SocketMessage>::into)) {
                 Some(Ok(SocketMessage::Binary(message))) => {
                     let taken = self.shared.lock().receive(message);
@@ -93,11 +94,14 @@ impl WebSocketDriver {
                     }
                 }
                 Some(Ok(SocketMessage::Ping(content))) => {
-                    // Nodes send no pings: a client receives those of a proxy.
+                    // Only the pings of a client have a time as their content.
                     if let (Side::Node, Some(ms)) = (self.side, content.first_chunk()) {
                         let asked = Duration::from_millis(u32::from_le_bytes(*ms).into());
                         silence = asked.clamp(CLIENT_IDLE_TIMEOUT_MIN, CLIENT_IDLE_TIMEOUT);
                     }
+                }
+                Some(Ok(SocketMessage::Pong(content))) => {
+                    self.shared.lock().pings.answered(&content)
                 }
                 Some(Ok(SocketMessage::Close { code, reason })) => {
                     return Closed::There { code: close_code(code), reason };
@@ -108,8 +112,8 @@ impl WebSocketDriver {
         }
     }
 
-    /// Sends what there is, until the socket takes no more. Only clients ping, as on other connections: a node has
-    /// thousands of them. A ping says how long the client may be silent.
+    /// Sends what there is, until the socket takes no more. A node has thousands of clients, and pings only those
+    /// that it watches. A client's ping says how long the client may be silent.
     async fn send<M, E>(&self, sink: &mut (impl Sink<M, Error = E> + Unpin)) -> Closed
     where
         M: From<SocketMessage>,
@@ -120,9 +124,7 @@ impl WebSocketDriver {
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {
-                message = self.shared.wait(Multiplexer::next_message) => {
-                    SocketMessage::Binary(message)
-                }
+                message = self.shared.wait(Multiplexer::next_for_socket) => message,
                 _ = pings.tick(), if self.side == Side::Client => {
                     SocketMessage::Ping(Bytes::copy_from_slice(&silence_ms.to_le_bytes()))
                 }

@@ -127,6 +127,14 @@ impl End {
         self.shared().lock().closed.clone()
     }
 
+    pub(crate) fn watch(&self, is_watched: bool) {
+        self.shared().lock().watch(is_watched);
+    }
+
+    pub(crate) fn signs_of_life(&self) -> Option<u64> {
+        self.shared().lock().signs_of_life()
+    }
+
     pub(crate) fn remote(&self) -> SocketAddr {
         self.0.remote
     }

@@ -21,6 +21,7 @@
 //! | `multiplexer.rs` | the streams of one end: their number and order; no I/O |
 //! | `read_ahead.rs` | how much unread data a node takes from the socket |
 //! | `handle.rs` | what `transport/` holds: connections and halves of streams |
+//! | `pings.rs` | when a node pings a client on which others may wait |
 //! | `driver.rs` | the socket |
 //! | `dial.rs` | the way from an address to a connection, for clients |
 
@@ -29,6 +30,7 @@ mod driver;
 mod handle;
 mod message;
 mod multiplexer;
+mod pings;
 #[cfg(feature = "server")]
 mod read_ahead;
 mod stream;
@@ -44,12 +46,16 @@ pub(super) use handle::accepted;
 pub(super) use handle::{End, ReceiveHalf, SendHalf};
 pub use message::MESSAGE_BYTES_MAX;
 pub(super) use multiplexer::Side;
+pub use pings::{PING_SPACING_BYTES, Pings};
 pub use stream::WINDOW_BYTES;
 
 use super::connection::CloseCode;
 
 /// The protocol's name in the request for a WebSocket; it contains the version.
 pub const SUBPROTOCOL: &str = "quorate.1";
+
+/// The header, and its value, of a node's answer to plain HTTP on a port with TLS.
+pub const TLS_REQUIRED: (&str, &str) = ("Quorate-Error", "tls-required");
 
 /// The close code of a connection that ends as it should.
 pub const CLOSE_NORMAL: u16 = 1_000;
@@ -67,8 +73,10 @@ const REASON_BYTES_MAX: usize = 123;
 pub enum SocketMessage {
     /// A message of the streams.
     Binary(Bytes),
-    /// The other side's library answers it; an answer is one without content.
+    /// The other side's library answers it.
     Ping(Bytes),
+    /// The answer to a ping, with the same content.
+    Pong(Bytes),
     /// The last message.
     Close {
         /// The code of RFC 6455.

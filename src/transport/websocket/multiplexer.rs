@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::SocketMessage;
 use super::message::{CREDIT, END, Message, STOP, signal};
+use super::pings::Pings;
 #[cfg(feature = "server")]
 use super::read_ahead::ReadAhead;
 use super::stream::{Receiving, Sending, Stream, wake};
@@ -82,6 +83,9 @@ pub(super) struct Multiplexer {
     pub(super) read_ahead: ReadAhead,
     /// Waits until the socket may be read again.
     reader: Option<Waker>,
+    pub(super) pings: Pings,
+    /// Messages of any kind that have arrived.
+    pub(super) received: u64,
 }
 
 impl Multiplexer {
@@ -99,6 +103,8 @@ impl Multiplexer {
             #[cfg(feature = "server")]
             read_ahead: ReadAhead::default(),
             reader: None,
+            pings: Pings::default(),
+            received: 0,
         }
     }
 
@@ -258,6 +264,29 @@ impl Multiplexer {
             receiving.stop = receiving.end.is_none().then_some(code);
             wake(&mut self.driver);
         }
+    }
+
+    /// See [`Pings::watch`].
+    pub(super) fn watch(&mut self, is_watched: bool) {
+        self.pings.watch(is_watched);
+        if is_watched {
+            wake(&mut self.driver);
+        }
+    }
+
+    /// The number of received messages, unless the socket is not read or no answer can be expected.
+    pub(super) fn signs_of_life(&self) -> Option<u64> {
+        (self.reader.is_none() && self.pings.expect_answers()).then_some(self.received)
+    }
+
+    /// A ping if one is due, or else the [next message](Self::next_message).
+    pub(super) fn next_for_socket(&mut self, waker: &Waker) -> Option<SocketMessage> {
+        if let Some(ping) = self.pings.due() {
+            return Some(SocketMessage::Ping(ping));
+        }
+        let message = self.next_message(waker)?;
+        self.pings.count(message.len());
+        Some(SocketMessage::Binary(message))
     }
 
     /// The next message for the other side: credits and stops first, then the stream with the highest priority.
