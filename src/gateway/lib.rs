@@ -162,6 +162,8 @@ impl Gateway {
         supervisor
             .spawn_until_stop("closed rules", diagnosis::closed_rules::run(Arc::clone(&context)));
         supervisor.spawn_until_stop("expired logins", external::expiry::run(Arc::clone(&context)));
+        let postponed = session::calls::missing_topics::send_postponed(Arc::clone(&context));
+        supervisor.spawn_until_stop("postponed notifications", postponed);
         for (worker, socket) in endpoint.sockets().enumerate() {
             let run = native::listener::run(Arc::clone(&context), socket.clone(), worker, stop());
             supervisor.on_worker(worker, || supervisor.spawn("client listener", run));

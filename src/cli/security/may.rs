@@ -9,20 +9,26 @@ use crate::output;
 use crate::profile::ProfileArguments;
 use quorate_client::{Client, PermissionDecision, PermissionQuestion};
 use quorate_domain::security::identity::Identity;
-use quorate_domain::security::permission::PathPermission;
+use quorate_domain::security::permission::{GlobalPermission, PathPermission};
 use quorate_domain::security::store::SecurityStore;
 use quorate_domain::topic::path::TopicPath;
 use quorate_runtime::supervisor::ExitCode;
+
+/// What the user's credentials are assumed to give.
+pub(super) struct Assumed {
+    pub(super) roles: Vec<String>,
+    pub(super) properties: BTreeMap<String, String>,
+}
 
 /// Prints the decision with its rule; exit code 1 if the principal may not.
 pub(super) async fn run(
     profile: &ProfileArguments,
     question: PermissionQuestion,
-    properties: BTreeMap<String, String>,
+    assumed: Assumed,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let decision =
-        profile.in_session(async |client| decide(client, &question, &properties).await).await?;
+        profile.in_session(async |client| decide(client, &question, &assumed).await).await?;
     let object =
         json!({ "permitted": decision.permitted, "rule": decision.rule, "roles": decision.roles });
     let verdict = if decision.permitted { "yes" } else { "no" };
@@ -30,24 +36,38 @@ pub(super) async fn run(
     Ok(if decision.permitted { ExitCode::DONE } else { ExitCode::FAILED })
 }
 
-/// The node checks the question and finds the roles. A question cannot carry properties, so with them the rules are
+/// The node checks the question and finds the roles. A question cannot carry roles or properties, so with them the rules are
 /// evaluated here.
 async fn decide(
     client: &Client,
     question: &PermissionQuestion,
-    properties: &BTreeMap<String, String>,
+    Assumed { roles, properties }: &Assumed,
 ) -> anyhow::Result<PermissionDecision> {
-    let decision = client.decide(question.clone()).await?;
-    let permission = PathPermission::named(&question.permission).filter(|_| !properties.is_empty());
-    let path = question.path.as_deref().and_then(|path| TopicPath::parse(path).ok());
-    let Some((permission, path)) = permission.zip(path) else { return Ok(decision) };
+    // The node refuses a principal that it does not know, but answers for the anonymous one.
+    let principal = if roles.is_empty() { question.principal.clone() } else { String::new() };
+    let decision = client.decide(PermissionQuestion { principal, ..question.clone() }).await?;
+    if roles.is_empty() && properties.is_empty() {
+        return Ok(decision);
+    }
     let rules = client.security_rules(None).await?;
     // Principals, tokens and locks decide nothing here, and the node may have hidden the passwords.
     let is_needed = |line: &&str| !line.starts_with("add ") && !line.starts_with("lock ");
     let needed: Vec<&str> = rules.script.lines().filter(is_needed).collect();
     let store = SecurityStore::restore(&needed.join("\n"))
         .context("this version of the program cannot read the cluster's rules")?;
-    let identity = Identity::granted(&question.principal, &decision.roles, properties);
-    let (permitted, rule) = store.explain_for(identity, permission, path.as_str());
-    Ok(PermissionDecision { permitted, rule: rule.to_string(), ..decision })
+    let roles = if roles.is_empty() {
+        decision.roles
+    } else {
+        store.roles_with(&question.principal, roles)
+    };
+    let (permitted, rule) = if let Some(global) = GlobalPermission::named(&question.permission) {
+        store.explain_global(&roles, global)
+    } else {
+        let permission = PathPermission::named(&question.permission)
+            .context("this version of the program does not know the permission")?;
+        let path = question.path.as_deref().and_then(|path| TopicPath::parse(path).ok());
+        let identity = Identity::granted(&question.principal, &roles, properties);
+        store.explain_for(identity, permission, path.as_ref().map_or("", TopicPath::as_str))
+    };
+    Ok(PermissionDecision { permitted, rule: rule.to_string(), roles })
 }

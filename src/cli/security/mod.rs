@@ -81,6 +81,10 @@ enum Subcommands {
         /// which is a rule whose path depends on a property. Can be repeated.
         #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property, requires = "path")]
         properties: Vec<(String, String)>,
+        /// Assume that an authentication handler gives the user this role, whether or not the rules know the principal.
+        /// Can be repeated.
+        #[arg(long = "role", value_name = "ROLE")]
+        roles: Vec<String>,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
@@ -160,9 +164,10 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
                 let text = format!("the script is valid for version {version} of the rules");
                 output::json_or_line(json, &json!({ "version": version }), text);
             }
-            Subcommands::May { principal, action, path, properties, json } => {
+            Subcommands::May { principal, action, path, properties, roles, json } => {
                 let question = PermissionQuestion { principal, permission: action, path };
-                return may::run(&profile, question, properties.into_iter().collect(), json).await;
+                let assumed = may::Assumed { roles, properties: properties.into_iter().collect() };
+                return may::run(&profile, question, assumed, json).await;
             }
             Subcommands::ExplainToken { file, json } => {
                 return explain_token::run(&profile, read(&file)?.trim(), json).await;

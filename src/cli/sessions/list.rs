@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::failure::Failure;
+use super::findings;
 use super::output::{self, Listing};
 use quorate_client::{Client, ListedSession, ReadLevel, RequestError, SessionId, SessionPage};
 use quorate_runtime::supervisor::ExitCode;
@@ -34,6 +35,7 @@ pub(super) async fn show(
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let found = find(client, session).await?;
+    let findings = findings::of(client, session).await?;
     if json {
         let mut object = as_json(&found);
         let selected = found.selected.iter().map(|selection| {
@@ -43,6 +45,7 @@ pub(super) async fn show(
         });
         if let Some(fields) = object.as_object_mut() {
             fields.insert("selected".to_owned(), selected.collect());
+            fields.insert("findings".to_owned(), findings.into());
         }
         output::json(&object);
         return Ok(ExitCode::DONE);
@@ -64,7 +67,8 @@ pub(super) async fn show(
         let scope = if selection.scope.is_empty() { "default" } else { &selection.scope };
         (verb.to_owned(), format!("{} (scope {scope})", selection.selector))
     });
-    for (name, value) in own.chain(info.properties.clone()).chain(selected) {
+    let findings = findings.into_iter().map(|text| ("finding".to_owned(), text));
+    for (name, value) in own.chain(info.properties.clone()).chain(selected).chain(findings) {
         output::line(format!("{:<17} {}", output::visible(&name), output::visible(&value)));
     }
     let listed = u32::try_from(found.selected.len()).unwrap_or(u32::MAX);

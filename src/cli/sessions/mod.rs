@@ -2,6 +2,7 @@
 
 pub(crate) mod control;
 mod explain;
+mod findings;
 mod lease;
 mod list;
 pub mod locks;
@@ -57,7 +58,7 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// Show one session with its roles and properties.
+    /// Show one session with its roles, properties and selections, and why its client may receive nothing.
     Show {
         /// The session ID.
         session: SessionId,
@@ -76,7 +77,7 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// Show the five principals that use the most of each shared resource.
+    /// Show the five principals that use the most of each shared resource, and who writes most.
     Usage {
         /// Print one JSON object per item.
         #[arg(long)]

@@ -6,7 +6,7 @@ use super::output;
 use quorate_client::Client;
 use quorate_runtime::supervisor::ExitCode;
 
-const COLUMNS: [&str; 4] = ["resource", "principal", "used", "total"];
+const COLUMNS: [&str; 5] = ["resource", "principal", "used", "total", "session"];
 
 pub(super) async fn show(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
     let rows: Vec<Value> = serde_json::from_str(&client.usage().await?)?;

@@ -329,6 +329,32 @@ impl Client {
         Ok(String::from_utf8_lossy(&json).into_owned())
     }
 
+    /// Explains what a session's selections match and what it may read, as JSON text. The text is `null` if there is no such
+    /// session. Requires the permission `VIEW_SESSION`.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails.
+    pub async fn explain_session(&self, session: crate::SessionId) -> Result<String, RequestError> {
+        let question = quorate_protocol::read::SessionQuestion { session, topic: None };
+        let pick = pick!(Answer::SessionExplained { json } => json);
+        let json = self.ask(Query::ExplainSession(question), Level::Local, pick).await?;
+        Ok(String::from_utf8_lossy(&json).into_owned())
+    }
+
+    /// Returns the counters and the last refusal of a session's connection, as one JSON text for each member. The text of a
+    /// member that did not answer is empty. Requires the permission `VIEW_SESSION`.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails.
+    pub async fn session_activity(
+        &self,
+        session: crate::SessionId,
+    ) -> Result<Vec<String>, RequestError> {
+        let pick = pick!(Answer::Metrics { nodes } => nodes);
+        let nodes = self.ask(Query::SessionActivity(session), Level::Local, pick).await?;
+        Ok(nodes.into_iter().map(|node| node.text).collect())
+    }
+
     /// Asks the leader to upload a snapshot to the continuous backup. The cluster's status shows when it has done so.
     ///
     /// # Errors

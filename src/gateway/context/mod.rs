@@ -42,6 +42,7 @@ use crate::metrics::NodeFigures;
 use crate::permits::Permits;
 use crate::queues::IdleWorkers;
 use crate::routing::Router;
+use crate::session::calls::missing_topics::Postponed;
 use crate::session::calls::pending::PendingCalls;
 use crate::session::credentials::secret::NoEntropy;
 use crate::session::registry::Registry;
@@ -127,6 +128,7 @@ pub(crate) struct Calls {
     pub(crate) router: Router,
     /// Credentials on which clients of this node have to decide.
     pub(crate) pending_credentials: PendingCalls<ShownCredentials, CredentialsVerdict>,
+    pub(crate) postponed: Postponed,
 }
 
 /// The facts about this node that operators can read.
@@ -191,6 +193,7 @@ impl GatewayContext {
             calls: Calls {
                 router: Router::new(node),
                 pending_credentials: PendingCalls::default(),
+                postponed: Postponed::default(),
             },
             idle_workers: IdleWorkers::default(),
             monitoring: Monitoring { figures, settings: OnceLock::new() },

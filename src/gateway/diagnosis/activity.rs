@@ -25,7 +25,7 @@ impl Tally {
     }
 
     #[inline]
-    fn get(&self) -> u64 {
+    pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -36,6 +36,10 @@ pub struct Activity {
     /// Events that were handed to the front.
     pub(crate) events: Tally,
     pub(crate) commands: Tally,
+    /// The size of these commands in the log.
+    pub(crate) command_bytes: Tally,
+    /// The writes to topics among them. Each step of a transaction counts.
+    pub(crate) updates: Tally,
     /// MQTT messages to the client.
     pub messages_sent: Tally,
     /// MQTT messages from the client.

@@ -10,6 +10,7 @@ pub(crate) mod explanation;
 pub(crate) mod remotes;
 pub(crate) mod search;
 mod subscriptions;
+pub(crate) mod writers;
 
 /// Bytes that are kept of a text that a client can influence.
 const KEPT_TEXT_BYTES_MAX: usize = 384;

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::lags;
 use crate::context::GatewayContext;
-use crate::diagnosis::activity;
 use crate::diagnosis::search::SearchText;
+use crate::diagnosis::{activity, writers};
 use crate::session::request::cluster::upgrade_check;
 use crate::session::request::reads::refused;
 use quorate_domain::id::{NodeId, SessionId};
@@ -117,6 +117,16 @@ pub(crate) async fn abilities(
     answers_of(context, session, None, call, patience).await
 }
 
+/// The [largest writers](writers::measure) of every member.
+pub(crate) async fn writers(
+    context: &Arc<GatewayContext>,
+    session: SessionId,
+    patience: Duration,
+) -> Vec<NodeMetrics> {
+    let call = MetricsCall { writers: Some(true), ..MetricsCall::default() };
+    answers_of(context, session, None, call, patience).await
+}
+
 /// Asks the member of this name, or all.
 async fn ask_members(
     context: &Arc<GatewayContext>,
@@ -218,6 +228,9 @@ async fn own(context: &GatewayContext, call: &MetricsCall) -> NodeMetrics {
     let (text, is_cut) = match call.detail {
         None if call.history == Some(true) => history::table(context.clock.now(), bytes_max),
         None if call.abilities == Some(true) => (upgrade_check::abilities(context), false),
+        None if call.writers == Some(true) => {
+            (writers::measure(context, Duration::from_millis(call.wait_ms.into())).await, false)
+        }
         None if call.lags == Some(true) => return own_lags(context, bytes_max).await,
         None => return own_metrics(context, call, bytes_max).await,
         Some(NodeDetail::Settings) => {

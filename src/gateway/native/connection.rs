@@ -13,9 +13,8 @@ use crate::native::bulk_stream::send_rows;
 use crate::native::encode::message_of;
 use crate::native::event_writer;
 use crate::native::handshake::OpenConnection;
-use crate::native::pulse::Pulse;
 use crate::session::inbox::wait_until;
-use crate::session::registry::Ending;
+use crate::session::pulse::Pulse;
 use crate::session::request::reads::ReadJob;
 use crate::session::service::{Closing, End, RequestedCommand, Response, Session, SessionEvent};
 use quorate_protocol::conversation::Conversation;
@@ -80,6 +79,7 @@ pub(crate) fn run(
     };
     async move {
         client.session.begin(&mut client.responses);
+        connection.watch(client.session.is_watched());
         let second_stream = pin!(second_stream(&connection));
         let mut second_stream = WhenWoken::new(second_stream);
         let end = loop {
@@ -134,19 +134,14 @@ pub(crate) fn run(
 
 impl NativeConnection {
     fn handle(&mut self, event: SessionEvent) -> Result<(), End> {
-        if matches!(event, SessionEvent::Heartbeat) {
-            self.feel_pulse()?;
+        let is_beat = matches!(event, SessionEvent::Heartbeat);
+        if is_beat {
+            self.pulse.check(&self.session, || self.connection.signs_of_life())?;
         }
-        self.session.handle(event, self.context.clock.now(), &mut self.responses)
-    }
-
-    /// Ends the connection of a client on which others wait, and which is gone. It can resume the session.
-    fn feel_pulse(&mut self) -> Result<(), End> {
-        if self.session.is_awaited()
-            && let Some(packets) = self.connection.packets_received()
-            && !self.pulse.is_felt(packets)
-        {
-            return Err(End::Ended(Ending::silent()));
+        let was_watched = self.session.is_watched();
+        self.session.handle(event, self.context.clock.now(), &mut self.responses)?;
+        if is_beat || was_watched != self.session.is_watched() {
+            self.connection.watch(self.session.is_watched());
         }
         Ok(())
     }

@@ -6,5 +6,4 @@ pub mod encode;
 pub(crate) mod event_writer;
 pub(crate) mod handshake;
 pub mod listener;
-mod pulse;
 mod sessionless_read;

@@ -11,6 +11,7 @@ pub(crate) mod local_log;
 pub mod network_permits;
 pub mod open;
 pub(crate) mod orphan_reaper;
+pub mod pulse;
 pub mod refusal;
 pub mod registry;
 pub mod request;

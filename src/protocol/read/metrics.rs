@@ -223,6 +223,9 @@ pub struct MetricsCall {
     /// The search text of the disconnections that are wanted instead.
     #[n(8)]
     pub disconnections: Option<String>,
+    /// True: the largest writers are wanted instead.
+    #[n(9)]
+    pub writers: Option<bool>,
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use quorate_gateway::delivery::write_buffer::take_output;
 use quorate_gateway::native::encode::message_of;
 use quorate_gateway::session::inbox::wait_until;
 use quorate_gateway::session::open::Opened;
+use quorate_gateway::session::pulse::Pulse;
 use quorate_gateway::session::service::{
     Closing, End, RequestedCommand, Response, Session, SessionEvent,
 };
@@ -75,6 +76,7 @@ struct SocketConnection {
     /// None before the first selection.
     events: Option<Events>,
     unseen: Unseen,
+    pulse: Pulse,
 }
 
 /// Serves an open session until its connection ends. `lines` came with the hello. A block and no async
@@ -88,6 +90,7 @@ pub(super) fn run(
     let Opened { session, mut inbox, welcome } = opened;
     let mut client = SocketConnection {
         context,
+        pulse: Pulse::new(session.heartbeat()),
         session,
         socket,
         lines,
@@ -101,8 +104,15 @@ pub(super) fn run(
         client.session.begin(&mut client.responses);
         let mut pings = tokio::time::interval(client.socket.ping_interval());
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut is_watched, mut has_beaten) = (false, false);
         let end = loop {
             inbox.start_requests(&mut client.responses);
+            if std::mem::take(&mut has_beaten) || is_watched != client.session.is_watched() {
+                is_watched = client.session.is_watched();
+                if let Err(end) = client.socket.watch(is_watched) {
+                    break end;
+                }
+            }
             if let Err(end) = client.send_answers() {
                 break end;
             }
@@ -114,7 +124,13 @@ pub(super) fn run(
             let takes_events = client.socket.takes_events() && client.unseen.has_room();
             let awaits_answers = !inbox.is_draining() || client.session.awaits_answers();
             let handled = tokio::select! {
-                event = inbox.next(awaits_answers, has_room) => client.handle(event),
+                event = inbox.next(awaits_answers, has_room) => {
+                    has_beaten = matches!(event, SessionEvent::Heartbeat);
+                    let is_held = inbox.is_draining() || held_until.is_some() || has_room && has_lines;
+                    let signs = || client.socket.signs_of_life(!has_room).filter(|_| !is_held);
+                    let felt = if has_beaten { client.pulse.check(&client.session, signs) } else { Ok(()) };
+                    felt.and_then(|()| client.handle(event))
+                }
                 () = std::future::ready(()), if reads && has_lines => client.take_lines(),
                 event = client.socket.next(reads && !has_lines) => client.take(event),
                 piece = next_piece(&mut client.events), if takes_events => client.send_events(piece),

@@ -18,6 +18,7 @@ use crate::client_stream::ClientConnection;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::memory::{InputGate, LARGE_BYTES};
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
+use quorate_transport::websocket::PING_SPACING_BYTES;
 
 /// Bytes that the client of a new WebSocket may send before it has a session: its hello, and what may follow at once.
 const GREETING_BYTES_MAX: u64 = 128 * 1024;
@@ -140,8 +141,12 @@ pub(super) struct FrameStream<S> {
     pause: Option<Pin<Box<Sleep>>>,
     /// A byte that [`Self::left`] has read, and which the next read returns.
     peeked: Option<u8>,
-    /// Whether bytes have arrived since this was cleared. A slow upload is a sign of life before its message is complete.
-    pub(super) has_read: bool,
+    /// The reads that have brought bytes. A slow upload is a sign of life before its message is complete.
+    pub(super) reads: u64,
+    /// The bytes that the stream has taken.
+    pub(super) written: u64,
+    /// The written bytes for which an answer to a ping has been read.
+    answered: u64,
     pub(super) gate: InputGate,
     pub(super) fragments: Fragments,
     /// Rewritten input that the library has not read.
@@ -161,7 +166,9 @@ impl<S> FrameStream<S> {
             empty_frames,
             pause: None,
             peeked: None,
-            has_read: false,
+            reads: 0,
+            written: 0,
+            answered: 0,
             gate: InputGate::default(),
             fragments: Fragments::default(),
             unread: BytesMut::new(),
@@ -211,7 +218,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FrameStream<S> {
             if come.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            this.has_read = true;
+            this.reads += 1;
             this.fragments.rewrite(come, &mut this.unread);
             buffer.set_filled(before);
         }
@@ -248,6 +255,11 @@ impl<S: AsyncRead + Unpin> FrameStream<S> {
         let empty = self.frames.take(come).map_err(|TooLong| {
             io::Error::new(io::ErrorKind::InvalidData, "a message is too long")
         })?;
+        // The answers to the pings within a download must not slow the client down.
+        let spacing = PING_SPACING_BYTES as u64;
+        let invited = ((self.written - self.answered) / spacing).min(empty.into());
+        self.answered += invited * spacing;
+        let empty = u64::from(empty) - invited;
         if empty > 0 {
             let now = Clock::system().now();
             (0..empty).for_each(|_| self.empty_frames.record(EMPTY_FRAMES, now));
@@ -275,6 +287,7 @@ impl<S: AsyncWrite + Unpin> FrameStream<S> {
                 bytes => {
                     (&mut *head).chain(&mut *content).advance(bytes);
                     self.gate.written(bytes);
+                    self.written += bytes as u64;
                 }
             }
         }
@@ -290,7 +303,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FrameStream<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_unwritten(context))?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
+        self.written += written as u64;
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -15,6 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::coop::cooperative;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use crate::client_stream::ClientConnection;
@@ -22,7 +24,7 @@ use crate::socket::frames::FrameStream;
 use quorate_gateway::session::service::End;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::memory::{BufferAccount, InputGate, LARGE_BYTES};
-use quorate_transport::websocket::{CLOSE_CODES, CLOSE_NORMAL};
+use quorate_transport::websocket::{CLOSE_CODES, CLOSE_NORMAL, PING_SPACING_BYTES, Pings};
 
 /// The longest message that a client may send, in bytes: a binary value in base64, or one with many escapes.
 pub(super) const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -43,6 +45,9 @@ pub(super) struct LineSocket<S = TokioIo<Upgraded>> {
     silence: Duration,
     /// The intervals of pings without any byte from the client. A pause of this node counts as one at most.
     silent_intervals: u32,
+    /// The reads of the stream until the last of these intervals.
+    reads: u64,
+    pings: Pings,
     /// The length at which a text continues in the next message.
     piece_bytes: usize,
     /// Answers are on their way; and events. The socket takes one message of each at a time, so that neither
@@ -108,6 +113,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
             connection,
             silence: SILENCE_MAX,
             silent_intervals: 0,
+            reads: 0,
+            pings: Pings::default(),
             piece_bytes: usize::MAX,
             has_answers,
             has_events,
@@ -176,19 +183,49 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     fn send_lines(&mut self, lines: Bytes) -> Result<(), End> {
         // All encoders write UTF-8.
         let text = Utf8Bytes::try_from(lines).map_err(|_| End::Lost)?;
-        if text.len() <= self.piece_bytes {
-            return self.send(Message::Text(text));
+        let spacing = if self.pings.is_watched() { PING_SPACING_BYTES } else { usize::MAX };
+        let piece_bytes = self.piece_bytes.min(spacing);
+        if text.len() <= piece_bytes {
+            self.pings.count(text.len());
+            self.send(Message::Text(text))?;
+            return self.send_due_ping();
         }
         let whole = Bytes::from(text.clone());
-        let mut rest = text.as_str();
+        let (mut rest, mut kind) = (text.as_str(), Data::Text);
         while !rest.is_empty() {
-            let (piece, later) = rest.split_at(rest.floor_char_boundary(self.piece_bytes));
-            let piece =
-                Utf8Bytes::try_from(whole.slice_ref(piece.as_bytes())).map_err(|_| End::Lost)?;
-            self.queued.push_back(Message::Text(piece));
+            let (piece, later) = rest.split_at(rest.floor_char_boundary(piece_bytes));
+            let piece = whole.slice_ref(piece.as_bytes());
+            self.pings.count(piece.len());
+            // Other clients get fragments of one message, between which pings are allowed.
+            let reads_pieces = self.piece_bytes < usize::MAX;
+            let frame = Frame::message(piece, OpCode::Data(kind), reads_pieces || later.is_empty());
+            self.queued.push_back(Message::Frame(frame));
+            self.send_due_ping()?;
             rest = later;
+            kind = if reads_pieces { Data::Text } else { Data::Continue };
         }
         Ok(())
+    }
+
+    fn send_due_ping(&mut self) -> Result<(), End> {
+        let Some(ping) = self.pings.due() else { return Ok(()) };
+        // The socket is flushed only while something is on its way.
+        self.has_answers |= !self.has_events;
+        self.send(Message::Ping(ping))
+    }
+
+    /// Makes a running client show [signs of life](Self::signs_of_life), or no longer; to be called with each heartbeat.
+    pub(super) fn watch(&mut self, is_watched: bool) -> Result<(), End> {
+        self.pings.watch(is_watched);
+        self.send_due_ping()
+    }
+
+    /// A number that changes while the client runs; `None` while its silence proves nothing. `is_backed_up`: it is not read
+    /// until it has taken its answers, so taking them has to count.
+    pub(super) fn signs_of_life(&self, is_backed_up: bool) -> Option<u64> {
+        let stream = self.socket.get_ref();
+        let taken = if is_backed_up || self.pongs >= PONGS_MAX { stream.written } else { 0 };
+        (self.pings.expect_answers() && !stream.gate.is_waiting()).then_some(stream.reads + taken)
     }
 
     fn send(&mut self, message: Message) -> Result<(), End> {
@@ -207,7 +244,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     pub(super) fn ping(&mut self, reads: bool) -> Result<(), End> {
         let stream = self.socket.get_mut();
         let is_excused = !reads || self.pongs >= PONGS_MAX || stream.gate.is_waiting();
-        let is_silent = !std::mem::take(&mut stream.has_read) && !is_excused;
+        let is_silent =
+            std::mem::replace(&mut self.reads, stream.reads) == stream.reads && !is_excused;
         self.silent_intervals = if is_silent { self.silent_intervals + 1 } else { 0 };
         if self.silent_intervals >= PINGS {
             return Err(End::Lost);
@@ -265,7 +303,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
                     (self.has_answers, self.pongs) = (true, self.pongs + 1);
                     return Poll::Ready(SocketEvent::Progress);
                 }
-                Some(Ok(Message::Pong(_))) => return Poll::Ready(SocketEvent::Progress),
+                Some(Ok(Message::Pong(content))) => {
+                    self.pings.answered(&content);
+                    return Poll::Ready(SocketEvent::Progress);
+                }
                 // To read on sends the answer.
                 Some(Ok(Message::Close(_))) => continue,
                 Some(Ok(Message::Binary(_) | Message::Frame(_))) => {

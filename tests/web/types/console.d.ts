@@ -172,6 +172,7 @@ declare namespace Answer {
   interface Use {
     resource: string;
     principal: string;
+    session?: string;
     used: number;
     total: number;
   }

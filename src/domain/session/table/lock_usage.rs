@@ -71,14 +71,24 @@ impl SessionTable {
         Some(next)
     }
 
-    /// Whether others may wait for this session's client: it answers requests, decides on credentials, or gets a lock next.
+    /// Whether others may wait for this session's client: it answers requests, decides on credentials, gets a lock next,
+    /// or holds one that passes to a waiting session when its connection ends.
     #[must_use]
     pub fn is_awaited(&self, id: SessionId) -> bool {
         let is_awaited = |name: &Arc<str>| {
-            let lock = self.locks.get(name);
-            name.starts_with(AUTHENTICATOR) || lock.is_some_and(|lock| lock.holder.session != id)
+            let delays_others = |lock: &Lock| {
+                lock.holder.session != id
+                    || lock.holder.scope == LockScope::Connection && !lock.waiting.is_empty()
+            };
+            name.starts_with(AUTHENTICATOR) || self.locks.get(name).is_some_and(delays_others)
         };
         self.handlers.of_session(id).next().is_some() || self.locks.of_session(id).any(is_awaited)
+    }
+
+    /// Whether this session has a handler or a lock, and may therefore be [awaited](Self::is_awaited) at any moment.
+    #[must_use]
+    pub fn may_be_awaited(&self, id: SessionId) -> bool {
+        self.get(id).is_some_and(|it| it.handler_bytes + it.lock_bytes > 0)
     }
 
     /// Whether others notice when this session's client is disconnected: it has a handler or a will, or holds or waits

@@ -93,7 +93,11 @@ pub(super) fn choose<'a>(
 }
 
 /// A session as a candidate, if it is connected and may still be a handler.
-fn candidate(context: &GatewayContext, view: &Machine, session: SessionId) -> Option<Candidate> {
+pub(super) fn candidate(
+    context: &GatewayContext,
+    view: &Machine,
+    session: SessionId,
+) -> Option<Candidate> {
     let session = view.session(session)?;
     let may = context
         .credentials

@@ -4,6 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::choice::PathCall;
@@ -15,6 +19,7 @@ use quorate_domain::machine::Machine;
 use quorate_domain::selector::Selector;
 use quorate_domain::session::filter::FilteredSession;
 use quorate_domain::session::handlers::HandlerKind;
+use quorate_domain::session::record::Session;
 use quorate_protocol::read::requests::{MissingTopics, SessionCall};
 use quorate_runtime::memory::Holder;
 
@@ -22,13 +27,73 @@ use quorate_runtime::memory::Holder;
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after which a handler with too many unanswered calls is tried again.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
+/// The sessions whose postponed notifications are sent at the same time.
+const POSTPONED_AT_ONCE: usize = 16;
+/// The pause before postponed notifications are sent. A burst of selections ends meanwhile, and handlers add topics.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+
+/// The sessions with selections of which a handler could not be told at once. Their selections are in the state, so each
+/// takes one entry here, however many it has.
+#[derive(Debug, Default)]
+pub(crate) struct Postponed {
+    sessions: Mutex<BTreeSet<SessionId>>,
+    added: Notify,
+}
+
+impl Postponed {
+    fn add(&self, context: &GatewayContext, sessions: &[SessionId]) {
+        let view = context.replication.shared_view();
+        let mut waiting = self.sessions.lock();
+        waiting.extend(sessions);
+        if waiting.len() > 2 * view.sessions().len() {
+            waiting.retain(|session| view.session(*session).is_some());
+        }
+        self.added.notify_one();
+    }
+}
+
+/// Sends the postponed notifications in rounds, for as long as the node runs.
+pub(crate) async fn send_postponed(context: Arc<GatewayContext>) {
+    let postponed = &context.calls.postponed;
+    loop {
+        postponed.added.notified().await;
+        tokio::time::sleep(ROUND_PAUSE).await;
+        let sessions = std::mem::take(&mut *postponed.sessions.lock());
+        let mut sending = FuturesUnordered::new();
+        for session in sessions {
+            if sending.len() >= POSTPONED_AT_ONCE {
+                sending.next().await;
+            }
+            sending.push(notify_again(&context, session));
+        }
+        while sending.next().await.is_some() {}
+    }
+}
+
+async fn notify_again(context: &Arc<GatewayContext>, session: SessionId) {
+    let selectors = context.replication.view().session(session).map(selectors_of);
+    for selector in selectors.unwrap_or_default() {
+        if !notify(context, &[session], &selector).await.is_empty() {
+            return context.calls.postponed.add(context, &[session]);
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
+/// What a session selects; each selector once, in however many scopes it is.
+pub(super) fn selectors_of(session: &Session) -> Vec<Selector> {
+    let mut texts = BTreeSet::new();
+    let entries = session.selections().scopes().flat_map(|(_, entries)| entries);
+    let distinct = entries.filter(|entry| entry.select && texts.insert(entry.selector.as_str()));
+    distinct.map(|entry| entry.selector.clone()).collect()
+}
 
 fn are_handled(context: &GatewayContext) -> bool {
     context.replication.view().sessions().handlers().has(HandlerKind::MissingTopics)
 }
 
 /// Sessions have subscribed to topics. If these are missing, who handles that is notified for each session. Selections
-/// over the node's limit are left out: clients may select more than handlers take.
+/// over the node's limit are postponed: clients may select faster than handlers take them.
 pub(crate) fn selected(
     context: &Arc<GatewayContext>,
     holder: &Holder,
@@ -41,21 +106,31 @@ pub(crate) fn selected(
     // It has been parsed before.
     let Ok(selector) = Selector::parse(selector) else { return };
     let Ok(permit) = context.permits.take_notice(holder) else {
-        return;
+        return context.calls.postponed.add(context, &sessions);
     };
     let context = Arc::clone(context);
     let supervisor = context.supervisor.clone();
     let mut stop = supervisor.stop_signal();
     supervisor.spawn("missing topics", async move {
         tokio::select! {
-            () = notify(&context, &sessions, &selector) => {}
+            untold = notify(&context, &sessions, &selector) => {
+                if !untold.is_empty() {
+                    context.calls.postponed.add(&context, &untold);
+                }
+            }
             () = stop.stopped() => {}
         }
         drop(permit);
     });
 }
 
-async fn notify(context: &Arc<GatewayContext>, sessions: &[SessionId], selector: &Selector) {
+/// Returns the sessions for which a handler had no room or no time. An absent handler is
+/// [reminded](super::reminders) when it returns.
+async fn notify(
+    context: &Arc<GatewayContext>,
+    sessions: &[SessionId],
+    selector: &Selector,
+) -> Vec<SessionId> {
     let prefixes: BTreeSet<String> = {
         let view = context.replication.view();
         let handlers = view.sessions().handlers();
@@ -64,33 +139,45 @@ async fn notify(context: &Arc<GatewayContext>, sessions: &[SessionId], selector:
         let prefixes = selector.prefixes().filter(|prefix| !prefix.is_empty());
         prefixes.filter(|prefix| handlers.upwards(kind, prefix).next().is_some()).collect()
     };
-    if prefixes.is_empty() || exists(|| context.replication.view(), selector).await {
-        return;
-    }
-    if let Some(local) = context.local()
-        && exists(|| local.view(), selector).await
-    {
-        return;
+    let mut untold = Vec::new();
+    if prefixes.is_empty() || !is_missing(context, selector).await {
+        return untold;
     }
     // For all together: a handler that does not answer holds up no others for long.
     let deadline = context.clock.now() + NOTIFY_TIMEOUT;
     for session in sessions {
         for prefix in &prefixes {
-            notify_of(context, *session, selector, prefix, deadline).await;
+            let handled = notify_of(context, *session, selector, prefix, deadline).await;
+            if matches!(handled, Handled::Busy | Handled::TimedOut) {
+                untold.push(*session);
+            }
         }
+    }
+    untold
+}
+
+/// Whether a selector matches no topic of either log.
+pub(super) async fn is_missing(context: &GatewayContext, selector: &Selector) -> bool {
+    if exists(|| context.replication.view(), selector).await {
+        return false;
+    }
+    match context.local() {
+        Some(local) => !exists(|| local.view(), selector).await,
+        None => true,
     }
 }
 
-async fn notify_of(
+/// Tells the handler of `prefix`, and waits for room in its mailbox until `deadline`.
+pub(super) async fn notify_of(
     context: &Arc<GatewayContext>,
     session: SessionId,
     selector: &Selector,
     prefix: &str,
     deadline: Instant,
-) {
+) -> Handled {
     let node = {
         let view = context.replication.view();
-        let Some(record) = view.session(session) else { return };
+        let Some(record) = view.session(session) else { return Handled::NoHandler };
         FilteredSession::of(record, view.configuration().members()).node.into_owned()
     };
     let call = |handler: &str, properties| {
@@ -106,14 +193,11 @@ async fn notify_of(
     let (kind, sender, spread) = (HandlerKind::MissingTopics, session, false);
     loop {
         let handler = PathCall { kind, path: prefix, sender, spread, call: &call };
-        // A handler that is lost has to look at the selections when it comes back.
-        if !matches!(to_handler(context, handler, deadline).await, Handled::Busy) {
-            return;
-        }
+        let handled = to_handler(context, handler, deadline).await;
         // Many clients select at once.
         let again = context.clock.now() + BUSY_PAUSE;
-        if again >= deadline {
-            return;
+        if !matches!(handled, Handled::Busy) || again >= deadline {
+            return handled;
         }
         tokio::time::sleep_until(again).await;
     }

@@ -5,6 +5,7 @@ mod choice;
 pub(crate) mod deliver;
 pub(crate) mod missing_topics;
 pub(crate) mod pending;
+pub(crate) mod reminders;
 pub(crate) mod request_job;
 pub(crate) mod requests;
 

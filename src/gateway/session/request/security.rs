@@ -351,7 +351,16 @@ fn shown(reader: &Reader, script: Script) -> String {
 pub(super) fn decide(view: &Machine, question: &PermissionQuestion) -> Result<Answer, Answer> {
     let PermissionQuestion { principal, permission, path } = question;
     let store = view.configuration().security().store();
-    let roles = store.assumed_roles_of(principal).ok_or_else(|| no_such_principal(principal))?;
+    let roles = store.assumed_roles_of(principal).ok_or_else(|| {
+        if !store.has_control_handlers() {
+            return no_such_principal(principal);
+        }
+        let text = format!(
+            "there is no principal {principal:?} in the rules. For a user of an authentication handler, pass the roles \
+             that the handler gives with --role; `quorate sessions show ID` lists those of a session"
+        );
+        refused(ErrorCode::NoSuchPrincipal, &text, None)
+    })?;
     let identity = Identity::named(principal, &roles);
     let path = match path.as_deref() {
         None | Some("") => String::new(),

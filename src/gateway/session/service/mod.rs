@@ -38,6 +38,7 @@ use self::unanswered_work::UnansweredWork;
 use crate::context::admission::ConnectionSlot;
 use crate::context::{FETCHES_UNSENT_MAX, GatewayContext, READS_MAX};
 use crate::diagnosis::activity::Activity;
+use crate::session::calls::reminders::Reminders;
 use crate::session::local_log::{LocalPart, SessionCommands};
 use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, SUSPENDED_RETRY_MS};
@@ -46,6 +47,7 @@ use quorate_domain::id::{Index, SessionId, TopicId};
 use quorate_domain::machine::Machine;
 use quorate_domain::security::entitlement::Entitlement;
 use quorate_domain::security::rights::Rights;
+use quorate_domain::session::handlers::HandlerKind;
 use quorate_domain::session::profile::CLIENT_ADDRESS;
 use quorate_domain::session::record::Session as Record;
 use quorate_protocol::ErrorCode;
@@ -95,6 +97,9 @@ pub struct Session {
     /// The memory of large commands until their answers, by their marked request numbers.
     large_commands: BTreeMap<u64, Reservation>,
     events: Events,
+    is_watched: bool,
+    /// `None` unless it handles missing topics.
+    reminders: Option<Box<Reminders>>,
 }
 
 /// The parts of a session that belong to one connection.
@@ -165,6 +170,8 @@ impl Session {
                 done,
             },
             suspended: None,
+            is_watched: false,
+            reminders: None,
             events,
         }
     }
@@ -203,6 +210,7 @@ impl Session {
         // Others may have changed it before it was registered here.
         self.read_record(out);
         self.node_changed(out);
+        self.review_duties(true);
     }
 
     /// Deals with one event; `now` is the time of the rate limits.
@@ -219,7 +227,8 @@ impl Session {
         match event {
             SessionEvent::Request { request, command } => {
                 self.activity().commands.add(1);
-                return self.take_request(request, command, now, out);
+                self.take_request(request, command, now, out)?;
+                self.count_bytes(request);
             }
             SessionEvent::Read { correlation, read } => {
                 self.submit(out);
@@ -240,6 +249,7 @@ impl Session {
                         self.note_denial(out.last());
                     }
                 }
+                self.review_duties(false);
             }
             SessionEvent::ReadDone(done) => {
                 self.take_read_reply(done.correlation, done.reply, now, out);
@@ -257,13 +267,41 @@ impl Session {
                 self.submit(out);
                 self.read_record(out);
             }
-            SessionEvent::Heartbeat => self.beat(out),
+            SessionEvent::Heartbeat => {
+                self.review_duties(true);
+                self.beat(out);
+            }
             SessionEvent::Ended(ending) => return Err(End::Ended(ending)),
         }
         Ok(())
     }
 
-    /// Others may wait for its client: it answers requests, or gets a lock next.
+    /// Its client has a handler or a lock, so its front has to keep track of its [pulse](crate::session::pulse).
+    #[must_use]
+    pub fn is_watched(&self) -> bool {
+        self.is_watched
+    }
+
+    /// Follows the session's handlers and locks. `is_thorough`: also look for changes of other sessions' handlers.
+    fn review_duties(&mut self, is_thorough: bool) {
+        let view = self.context.replication.shared_view();
+        self.is_watched = view.sessions().may_be_awaited(self.session);
+        let may_handle =
+            self.is_watched && view.sessions().handlers().has(HandlerKind::MissingTopics);
+        if may_handle || self.reminders.is_some() {
+            Reminders::review(&mut self.reminders, &self.context, &view, self.session, is_thorough);
+        }
+    }
+
+    /// Counts the size of a request that has just become a command.
+    fn count_bytes(&mut self, request: u64) {
+        let (number, log) = self.number_of(request);
+        let newest = self.commands_for(log).batch.last().filter(|it| it.request == number);
+        let bytes = newest.map_or(0, |it| it.bytes.len());
+        self.activity().command_bytes.add(bytes as u64);
+    }
+
+    /// Others may wait for its client.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.context.replication.shared_view().sessions().is_awaited(self.session)

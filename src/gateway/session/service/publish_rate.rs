@@ -78,6 +78,7 @@ impl Session {
 
     /// Counts the writes of a command, and the work of compiling its expressions.
     pub(super) fn count_command(&mut self, command: &Command, work: usize, now: Instant) {
+        self.activity().updates.add(updates(command) as u64);
         if rate_of(&self.context, self.entitlement).is_some() {
             let is_message =
                 matches!(command, Command::PublishMessage(_) | Command::AddMessageTopic(_));
@@ -112,6 +113,14 @@ pub(super) fn rate_of(context: &GatewayContext, entitlement: Entitlement) -> Opt
     match entitlement.limits.writes {
         Some(rate) => u32::try_from(rate).ok(),
         None => context.limits.configured.publish_rate_max,
+    }
+}
+
+/// The writes of a command that concern single topics.
+fn updates(command: &Command) -> usize {
+    match command.target() {
+        Target::Id(..) | Target::Path(..) | Target::Steps(_) => writes(command),
+        Target::Nothing | Target::Copies(_) | Target::Selector(_) => 0,
     }
 }
 

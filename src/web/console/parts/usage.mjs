@@ -9,9 +9,10 @@ export function usage(rows) {
   const list = table('Largest users', [
     ['Resource', 'resource'],
     ['Principal', (row) => row.principal || '(anonymous)'],
+    ['Session', 'session'],
     ['Used', 'used', { value: (row) => row.used }],
     ['All principals', 'total', { value: (row) => row.total }],
-  ], { key: (row) => `${row.resource} ${row.principal}` });
+  ], { key: (row) => `${row.resource} ${row.principal} ${row.session}` });
   list.show(rows);
   return [h('h2', 'Largest users'), list.element];
 }

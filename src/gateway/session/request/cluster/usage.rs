@@ -2,11 +2,16 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::context::GatewayContext;
+use crate::diagnosis::writers;
+use crate::metrics::members;
+use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
 use quorate_protocol::read::Answer;
 
@@ -25,8 +30,20 @@ const RESOURCES: [&str; 10] = [
     "socket_bytes",
 ];
 
+/// The largest users of each resource, and the largest writers.
+pub(crate) async fn largest(
+    context: &Arc<GatewayContext>,
+    session: SessionId,
+    view: Machine,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    let mut rows = holders(context, view).await;
+    rows.extend(writers::rows(&members::writers(context, session, patience).await, LISTED_MAX));
+    Ok(Answer::Usage { json: Bytes::from(Value::from(rows).to_string()) })
+}
+
 /// Looks at the principals that have sessions. The memory of connections, buffers, requests and sockets covers only this node.
-pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<Answer, Answer> {
+async fn holders(context: &GatewayContext, view: Machine) -> Vec<Value> {
     let sessions = view.sessions();
     let mut rankings = RESOURCES.map(|resource| (resource, 0, BTreeSet::new()));
     for principal in sessions.principals() {
@@ -58,5 +75,5 @@ pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<A
             json!({ "resource": resource, "principal": principal, "used": used, "total": total })
         })
     });
-    Ok(Answer::Usage { json: Bytes::from(rows.collect::<Value>().to_string()) })
+    rows.collect()
 }

@@ -138,7 +138,7 @@ fn dispatch<'a>(
             snapshots::take(context, session, node.as_deref(), left).boxed()
         }
         Query::UpgradeCheck(level) => upgrade_check::check(context, session, *level, left).boxed(),
-        Query::Usage => usage::largest(context, view).boxed(),
+        Query::Usage => usage::largest(context, session, view, left).boxed(),
         Query::UploadSnapshot => {
             backup_record::change(context, reader, RecordBackup::WantSnapshot, left).boxed()
         }

@@ -1,10 +1,13 @@
-//! Whether a client is there on which others wait: one that answers requests, decides on credentials, or gets a lock next.
+//! Whether a client is there on which others wait, on any transport.
 //!
-//! A process that is killed says nothing over QUIC. Its connection ends when the node has received nothing for the time
-//! that the client has asked for, up to a minute, and requests would go there meanwhile. But each heartbeat is acknowledged
-//! by the client's end of the connection, so that few of them suffice to know.
+//! A process that is frozen says nothing, nor does one that is killed over QUIC. Its connection ends when the node has
+//! received nothing for up to a minute, and requests and standbys would wait meanwhile. But a running client answers each
+//! heartbeat: QUIC acknowledges it, and a WebSocket answers the ping beside it. So few of them suffice to know.
 
 use std::time::Duration;
+
+use crate::session::registry::Ending;
+use crate::session::service::{End, Session};
 
 /// Heartbeats in a row without any packet from the client.
 const SILENT_BEATS_MAX: u32 = 3;
@@ -13,7 +16,7 @@ const SILENCE_MIN: Duration = Duration::from_secs(6);
 
 /// Counts heartbeats, not time: a node that was paused itself has missed nothing.
 #[derive(Debug)]
-pub(super) struct Pulse {
+pub struct Pulse {
     packets: u64,
     silent_beats: u32,
     silent_beats_max: u32,
@@ -21,14 +24,32 @@ pub(super) struct Pulse {
 
 impl Pulse {
     /// For heartbeats at this interval.
-    pub(super) fn new(heartbeat: Duration) -> Self {
+    #[must_use]
+    pub fn new(heartbeat: Duration) -> Self {
         let beats = SILENCE_MIN.as_millis().div_ceil(heartbeat.as_millis().max(1));
         let silent_beats_max = SILENT_BEATS_MAX.max(u32::try_from(beats).unwrap_or(u32::MAX));
         Self { packets: 0, silent_beats: 0, silent_beats_max }
     }
 
-    /// To be called with each heartbeat, and how many packets have come from the client. False: it is gone.
-    pub(super) fn is_felt(&mut self, packets: u64) -> bool {
+    /// To be called with each heartbeat. `packets` gives a number that changes with each sign of life, or `None` while the
+    /// client's silence proves nothing.
+    ///
+    /// # Errors
+    /// [`End`]: others wait for the client, and it is gone. It can resume its session.
+    pub fn check(
+        &mut self,
+        session: &Session,
+        packets: impl FnOnce() -> Option<u64>,
+    ) -> Result<(), End> {
+        match session.is_awaited().then(packets).flatten() {
+            Some(packets) if !self.is_felt(packets) => return Err(End::Ended(Ending::silent())),
+            Some(_) => {}
+            None => self.silent_beats = 0,
+        }
+        Ok(())
+    }
+
+    fn is_felt(&mut self, packets: u64) -> bool {
         let is_silent = std::mem::replace(&mut self.packets, packets) == packets;
         self.silent_beats = if is_silent { self.silent_beats + 1 } else { 0 };
         self.silent_beats < self.silent_beats_max
