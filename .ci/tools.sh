@@ -81,7 +81,7 @@ install_python() {
     once "$QUORATE_MODULES/python" "$(python3 --version)" \
         pip install --quiet --root-user-action ignore --target "$QUORATE_MODULES/python" 'ruff==0.*' 'mypy==2.*' \
         'paho-mqtt==2.*' 'aiomqtt==2.*' 'kubernetes-validate==1.*' 'moto[s3]==5.*' 'flask==3.*' 'flask-cors==6.*' 'xxhash==3.*' 'lz4==4.*' \
-        'standardwebhooks==1.*' 'websockets>=15'
+        'standardwebhooks==1.*' 'websockets>=15' regex types-regex
 }
 
 install_node() {
@@ -154,7 +154,7 @@ install_postgresql() {
         done
     fi
     once "$QUORATE_MODULES/postgresql" "$(python3 --version)" \
-        create_venv "$QUORATE_MODULES/postgresql" 'psycopg==3.*' 'websockets>=15' 'ruff==0.*' 'mypy==2.*'
+        create_venv "$QUORATE_MODULES/postgresql" 'psycopg==3.*' 'websockets>=15' types-regex 'ruff==0.*' 'mypy==2.*'
 }
 
 create_venv() {
