@@ -16,7 +16,7 @@ CURSOR = "cursors/outbox"
 MESSAGES_MAX = 255  # The cursor takes the last of a transaction's 256 steps.
 BYTES_MAX = 500_000
 PAUSE_S = 0.2
-UNSATISFIED_CONSTRAINT, QUEUE_FULL = 306, 733
+UNSATISFIED_CONSTRAINT, DEADLINE, QUEUE_FULL = 306, 506, 733
 
 # Each result is one commit. Peeking leaves the commits in the slot, so a relay that dies here loses nothing.
 PEEK = """
@@ -69,7 +69,7 @@ def relay(database: psycopg.Connection[Any], client: quorate.sync.Client) -> Non
                 publish(client, commits)
         except quorate.QuorateError as error:
             # The cursor decides what is repeated. A killed relay's last transaction may have moved it.
-            if not (error.code in (UNSATISFIED_CONSTRAINT, QUEUE_FULL) or error.outcome_unknown):
+            if not (error.code in (UNSATISFIED_CONSTRAINT, DEADLINE, QUEUE_FULL) or error.outcome_unknown):
                 raise
             print(f"retrying: {error}", file=sys.stderr)
             time.sleep(5 * PAUSE_S)
@@ -83,6 +83,6 @@ def relay(database: psycopg.Connection[Any], client: quorate.sync.Client) -> Non
 if __name__ == "__main__":
     with (
         psycopg.connect(sys.argv[1], autocommit=True) as database,
-        quorate.sync.connect(*sys.argv[2:], token=os.environ["TOKEN"], renew_session=True) as client,
+        quorate.sync.connect(*sys.argv[2:], token=os.environ["TOKEN"]) as client,
     ):
         relay(database, client)

@@ -11,7 +11,7 @@ from psycopg.types.json import Jsonb
 
 QUEUE = "orders"
 BATCH_JOBS = 64
-STALE_RECEIPT = 736
+DEADLINE, STALE_RECEIPT = 506, 736
 
 # A job comes again if its worker dies before it reports. The primary key then makes the second insert do nothing.
 INSERT = "INSERT INTO inbox (job, path, value, position) VALUES (%s, %s, %s, %s) ON CONFLICT (job) DO NOTHING"
@@ -39,7 +39,7 @@ def work(database: psycopg.Connection[Any], client: quorate.sync.Client) -> None
             if stored := store(database, jobs):
                 client.transact([quorate.Done(job.receipt) for job in stored])
         except quorate.QuorateError as error:
-            if not (error.code == STALE_RECEIPT or error.outcome_unknown):
+            if not (error.code in (DEADLINE, STALE_RECEIPT) or error.outcome_unknown):
                 raise
             print(f"the batch may come again: {error}", file=sys.stderr)
 
@@ -47,6 +47,6 @@ def work(database: psycopg.Connection[Any], client: quorate.sync.Client) -> None
 if __name__ == "__main__":
     with (
         psycopg.connect(sys.argv[1], autocommit=True) as database,
-        quorate.sync.connect(*sys.argv[2:], token=os.environ["TOKEN"], renew_session=True) as client,
+        quorate.sync.connect(*sys.argv[2:], token=os.environ["TOKEN"]) as client,
     ):
         work(database, client)

@@ -28,9 +28,9 @@ def addresses(cluster: AppCluster) -> list[str]:
 
 
 def connect(cluster: AppCluster, name: str = "backend") -> quorate.Opening[quorate.Client]:
-    if (secret := cluster.secret(name)) == PASSWORD:
-        return quorate.connect(*addresses(cluster), principal=name, password=secret, timeout=PATIENCE_S)
-    return quorate.connect(*addresses(cluster), token=secret, timeout=PATIENCE_S)
+    secret = cluster.secret(name)
+    login: dict[str, Any] = {"principal": name, "password": secret} if secret == PASSWORD else {"token": secret}
+    return quorate.connect(*addresses(cluster), **login, timeout=PATIENCE_S, write_timeout=None)
 
 
 async def restart(cluster: AppCluster, node: str) -> None:

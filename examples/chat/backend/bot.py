@@ -71,7 +71,7 @@ class Bot:
 async def main(data: Path, nodes: list[str]) -> None:
     password = (data / "bot.password").read_text()
     async with (
-        quorate.connect(*nodes, principal="bot", password=password, renew_session=True, write_timeout=10) as client,
+        quorate.connect(*nodes, principal="bot", password=password) as client,
         asyncio.TaskGroup() as tasks,
     ):
         await Bot(client, tasks).listen()

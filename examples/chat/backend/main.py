@@ -17,9 +17,7 @@ from web import web_server
 async def main(data: Path, page: Path, port: int, proxy: str, nodes: list[str]) -> None:
     password = (data / "chat.password").read_text()
     loop = asyncio.get_running_loop()
-    async with quorate.connect(
-        *nodes, principal="chat", password=password, renew_session=True, write_timeout=10
-    ) as client:
+    async with quorate.connect(*nodes, principal="chat", password=password) as client:
         ticket = partial(request_ticket, nodes, password)
         server = web_server(port, page, [proxy] if proxy else nodes, ticket)
         threading.Thread(target=server.serve_forever, daemon=True).start()

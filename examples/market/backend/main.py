@@ -21,9 +21,7 @@ async def main(data: Path, page: Path, port: int, nodes: list[str]) -> None:
     signer = Signer(data / "signing-key.pem")
     password = (data / "backend.password").read_text()
     server = web_server(port, page, nodes, lambda user: signer.token(user, TOKEN_SECONDS))
-    async with quorate.connect(
-        *nodes, principal="backend", password=password, renew_session=True, write_timeout=10
-    ) as client:
+    async with quorate.connect(*nodes, principal="backend", password=password) as client:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         print(f"Open http://127.0.0.1:{port} in two windows, with different names", flush=True)
         market = Market(client)
