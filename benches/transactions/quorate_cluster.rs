@@ -31,7 +31,7 @@ impl Cluster for Quorate {
 
     async fn connect(&self, node: usize) -> anyhow::Result<Client> {
         ensure!(self.output().lines().any(|line| line == "ready"), "Quorate is not ready");
-        let mut config = ClientConfig::from_profile(&self.profile)?;
+        let mut config = ClientConfig::from_profile(&self.profile)?.renew_session(false);
         config.addresses = vec![config.addresses.get(node).context("no such node")?.clone()];
         Ok(Box::pin(Client::connect(config)).await?)
     }

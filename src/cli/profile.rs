@@ -23,6 +23,8 @@ const PROFILE_DEFAULT: &str = "quorate-dev/client.toml";
 /// address of a node only shortly after it has begun to serve.
 const NODE_SEARCHES: usize = 2;
 const NODE_SEARCH_PAUSE: Duration = Duration::from_secs(1);
+/// The time limit of a call. It is shorter than the library's, because a person is waiting.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct ProfileArguments {
@@ -79,7 +81,10 @@ impl ProfileArguments {
         let config = ClientConfig::from_profile(&self.profile)?;
         // The same patience for an outage that began before the program started.
         let reconnect = self.patience();
-        Ok(config.patience(Patience { connect: reconnect, reconnect, ..Patience::default() }))
+        let request = REQUEST_TIMEOUT;
+        let patience = Patience { connect: reconnect, reconnect, request, ..Patience::default() };
+        // A command reports the end of its session, and so of its locks and its position, by its exit code.
+        Ok(config.patience(patience).renew_session(false))
     }
 
     /// Connects; `node` is tried first, after it any other.

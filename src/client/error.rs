@@ -309,6 +309,17 @@ pub enum RequestError {
     /// The call timed out while it waited for a connection or for room in the window. The command is never sent.
     #[error("the call timed out before its command was sent")]
     NotSent,
+    /// The selector is written with the wildcards of MQTT or of a shell, and would select nothing. Nothing was sent.
+    #[error(
+        "selectors do not have the wildcards of {selector}; write '{meant}', or '>{selector}' for the topic with this path"
+    )]
+    #[non_exhaustive]
+    Wildcards {
+        /// The selector as it was given.
+        selector: Box<str>,
+        /// The selector that has the meaning of these wildcards.
+        meant: Box<str>,
+    },
 }
 
 impl RequestError {

@@ -12,9 +12,7 @@
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let authority = Authority::load("ca.pem".as_ref())?;
 //! let config = ClientConfig::new(["127.0.0.1:7400", "127.0.0.1:7410"], authority)
-//!     .password("admin", "secret")
-//!     .renew_session(true)
-//!     .timeout(std::time::Duration::from_secs(10));
+//!     .password("admin", "secret");
 //! let client = Client::connect(config).await?;
 //!
 //! client.add_topic("rooms/attic/temperature", TopicType::Double).await?;
@@ -49,10 +47,10 @@
 //! instead, so that the application does not have to hold thousands of futures.
 //!
 //! **Timeouts.** The library keeps resending a command until it is answered or the session ends. If a call times out
-//! first, it returns [`RequestError::OutcomeUnknown`] with the command's request number, and the command may still be
-//! applied. The session ends when no node has been reachable for [`Patience::reconnect`] or [`Patience::outage`],
-//! whichever is longer. Every waiting call then returns an error, every stream closes, and [`Client::states`] reports
-//! the reason. With [`ClientConfig::renew_session()`], the client keeps trying and opens a new session if necessary.
+//! first, after 30 s by default, it returns [`RequestError::OutcomeUnknown`] with the command's request number, and the
+//! command may still be applied. The client keeps trying to reconnect, and [opens a new session](ClientConfig::renew_session())
+//! if it has lost the old one. When the client ends, every waiting call returns an error, every stream closes, and
+//! [`Client::states`] reports the reason.
 
 #![warn(missing_docs)]
 
@@ -68,6 +66,8 @@ mod renewal;
 mod sessions;
 mod shared;
 mod value;
+#[doc(hidden)]
+pub mod wildcards;
 mod writing;
 
 #[cfg(all(test, feature = "server"))]
@@ -76,7 +76,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 pub use completion::{Acknowledgement, Answered, Detail, Pending};
 #[cfg(feature = "profile")]
@@ -164,11 +164,10 @@ pub use quorate_transport::{BindError, TlsError};
 use connection::attempts::{Accepted, Backoff, Purpose, RoundFailed, round};
 use connection::dial::Dialer;
 use connection::driver;
+use deliveries::StreamKind;
 use deliveries::event::Guard;
-use deliveries::{Chunk, StreamKind};
 use shared::{Shared, scope_of};
 
-use quorate_model::selector::Selector;
 use quorate_protocol::command::ClientCommand;
 use quorate_runtime::polling;
 use quorate_runtime::supervisor::Supervisor;
@@ -342,8 +341,8 @@ impl Client {
     /// Returns a [`RequestError`] if the request fails. After [`Patience::request`], the call returns
     /// [`RequestError::OutcomeUnknown`] and cancels the subscription.
     pub async fn subscribe(&self, selector: &str) -> Result<EventStream, RequestError> {
-        let parsed = Arc::new(Selector::parse(selector)?);
-        let stream = self.local_stream(StreamKind::Topics(parsed), true);
+        let parsed = Arc::new(wildcards::parse(selector)?);
+        let stream = self.local_stream(&StreamKind::Topics(parsed), true);
         let number = stream.guard.subscription;
         let command = ClientCommand::Select {
             scope: scope_of(number),
@@ -354,6 +353,22 @@ impl Client {
         Ok(stream)
     }
 
+    /// Returns the events of all of the session's subscriptions in their one order, including those that other sessions
+    /// make on its behalf. The stream begins with the topics that are already subscribed, and has no [`Event::Current`].
+    ///
+    /// To add topics to it without creating another stream, call [`select`](Self::select).
+    #[must_use]
+    pub fn events(&self) -> EventStream {
+        self.local_stream(&StreamKind::Session, false)
+    }
+
+    /// Returns the same events as [`events`](Self::events) in batches. A transaction is one batch, even if it spans
+    /// several subscriptions.
+    #[must_use]
+    pub fn batches(&self) -> Batches {
+        self.events().batches()
+    }
+
     /// Returns the events of topics that match `selector` and that another session selects on behalf of this session
     /// (see [`SessionControl::Select`]). This call does not select any topics itself. The stream begins with the topics
     /// that are already selected.
@@ -361,8 +376,8 @@ impl Client {
     /// # Errors
     /// Fails for the same reasons as [`subscribe`](Self::subscribe).
     pub async fn selected_by_others(&self, selector: &str) -> Result<EventStream, RequestError> {
-        let parsed = Arc::new(Selector::parse(selector)?);
-        let stream = self.local_stream(StreamKind::Topics(parsed), false);
+        let parsed = Arc::new(wildcards::parse(selector)?);
+        let stream = self.local_stream(&StreamKind::Topics(parsed), false);
         if self.shared().config.from.is_some() {
             // Events from the past begin with the client's own first change of selections.
             let scope = scope_of(stream.guard.subscription);
@@ -380,8 +395,8 @@ impl Client {
     /// # Errors
     /// Fails for the same reasons as [`subscribe`](Self::subscribe).
     pub async fn listen(&self, selector: &str) -> Result<EventStream, RequestError> {
-        Selector::parse(selector)?;
-        let stream = self.local_stream(StreamKind::Listener, false);
+        wildcards::parse(selector)?;
+        let stream = self.local_stream(&StreamKind::Listener, false);
         let command = ClientCommand::Listen {
             // Streams are counted from 1; a session does not create 2^32 of them.
             listener: stream.guard.subscription as u32,
@@ -401,11 +416,10 @@ impl Client {
     }
 
     /// `selects`: a selection of topics follows, whose initial values end with [`Event::Current`].
-    fn local_stream(&self, kind: StreamKind, selects: bool) -> EventStream {
+    fn local_stream(&self, kind: &StreamKind, selects: bool) -> EventStream {
         let shared = Arc::clone(self.shared());
-        let (sender, chunks) = mpsc::channel(shared.config.event_batches.max(1));
         let mut deliveries = shared.deliveries();
-        let subscription = deliveries.subscribe(kind, sender);
+        let (subscription, reader) = deliveries.subscribe(kind);
         if selects {
             deliveries.await_current(subscription);
         }
@@ -417,7 +431,7 @@ impl Client {
         let received = shared.config.from.map(|from| from.position);
         let unsubscribe = Box::new(move || shared.unsubscribe(subscription));
         let guard = Guard { subscription, unsubscribe };
-        EventStream { chunks, chunk: Chunk::default(), states, guard, received }
+        EventStream { reader, states, guard, received }
     }
 
     /// Closes the session. The client still sends the commands that it has already accepted, and waits up to two

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio::time::Instant;
 
 use super::completion::Completions;
 use super::config::ClientConfig;
 use super::connection::state::{ConnectionState, Counters, Statistics};
+use super::deliveries::backlog::Backlog;
 use super::deliveries::{StreamKind, SubscriptionState};
 use super::error::SessionEnded;
 use super::outbox::{Outbox, Window};
@@ -21,11 +23,12 @@ use quorate_protocol::command::ClientCommand;
 use quorate_protocol::handshake::{
     LocalBranches, NodeAddress, SECRET_BYTES, SessionLimits, Verdict, Welcome,
 };
-use quorate_runtime::clock::Clock;
+use quorate_protocol::read::{Answer, Level, Query, Read};
+use quorate_runtime::clock::{Clock, milliseconds};
 
 /// Limit of clean-up commands that wait for a place in the window; further ones are dropped, and
 /// the cluster keeps their selections and locks until the session ends.
-const CLEANUPS_MAX: usize = 1_024;
+const CLEANUPS_MAX: usize = 16_384;
 
 /// Limit of remembered nodes that the newest welcome has not named.
 const ABSENT_NODES_MAX: usize = 8;
@@ -88,10 +91,12 @@ impl Facts {
 pub(super) struct Shared {
     pub(super) config: ClientConfig,
     pub(super) clock: Clock,
+    created: Instant,
     /// Equal on all nodes, for the life of the session.
     pub(super) replicated: ReplicatedTopics,
     pub(super) outbox: Mutex<Outbox>,
     pub(super) deliveries: Mutex<SubscriptionState>,
+    pub(super) backlog: Arc<Backlog>,
     pub(super) facts: Mutex<Facts>,
     cleanups: Mutex<Vec<ClientCommand>>,
     /// One semaphore for each lock that a caller has asked for. The cluster sees only one session, so
@@ -151,7 +156,9 @@ impl Shared {
         let window = Window::new(config.window, facts.limits.in_flight_max);
         let reads = facts.limits.reads_max.clamp(1, 1_024);
         let from = config.from.map(|from| from.position);
-        let mut deliveries = SubscriptionState::new(config.retain_values, facts.lineage, from);
+        let backlog = Arc::new(Backlog::of_chunks(config.event_batches));
+        let mut deliveries =
+            SubscriptionState::new(config.retain_values, facts.lineage, from, Arc::clone(&backlog));
         if config.progress {
             deliveries.pass_progress_on();
         }
@@ -166,6 +173,7 @@ impl Shared {
             replicated,
             outbox: Mutex::new(outbox),
             deliveries: Mutex::new(deliveries),
+            backlog,
             cleanups: Mutex::default(),
             locks: Mutex::default(),
             receivers: Mutex::default(),
@@ -182,6 +190,7 @@ impl Shared {
             moving: watch::Sender::new(false),
             facts: Mutex::new(facts),
             clock: Clock::system(),
+            created: Clock::system().now(),
             config,
         }
     }
@@ -204,6 +213,21 @@ impl Shared {
 
     pub(super) fn renewal(&self) -> MutexGuard<'_, Renewal> {
         lock(&self.renewal)
+    }
+
+    /// The milliseconds since the client was created.
+    pub(super) fn age_ms(&self) -> u64 {
+        milliseconds(self.clock.since(self.created))
+    }
+
+    /// Sends a read of the library's own, without a time limit. Returns `None` if the session ends first.
+    pub(super) async fn ask_node(&self, query: Query) -> Option<Answer> {
+        let _place = self.reads.acquire().await;
+        let read = Read { level: Level::Local, at_least: None, deadline_ms: None, query };
+        let (sender, reply) = oneshot::channel();
+        self.outbox().read(read, sender, self.clock.now()).ok()?;
+        self.to_send.notify_one();
+        Some(reply.await.ok()?.ok()?.answer)
     }
 
     /// Freezes the session's position.
@@ -237,6 +261,7 @@ impl Shared {
                 selector: "?.*//".to_owned(),
                 select: false,
             },
+            StreamKind::Session => return,
             StreamKind::Listener => ClientCommand::Unlisten { listener: subscription as u32 },
         };
         self.clean_up(command);

@@ -38,8 +38,9 @@ pub const PEER_STREAMS_MAX: u32 = 256;
 
 /// Unread bytes of one stream between client and node: the backlog of a slow reader.
 pub const CLIENT_STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// Unread bytes of a whole connection between client and node.
-pub const CLIENT_RECEIVE_WINDOW_BYTES: u32 = 512 * 1024;
+/// Unread bytes of a whole connection at a client. Replies must arrive while all other streams are unread, and the QUIC
+/// library withholds up to an eighth of the window before it renews the credit.
+pub const CLIENT_RECEIVE_WINDOW_BYTES: u32 = (SERVER_STREAMS_MAX + 4) * CLIENT_STREAM_WINDOW_BYTES;
 /// Unacknowledged bytes that a node keeps for one client.
 pub const CLIENT_SEND_WINDOW_BYTES: u64 = 512 * 1024;
 /// Unread bytes of one stream between peers.

@@ -113,6 +113,7 @@ impl Running {
     pub(crate) async fn client(&self, patience: Patience) -> Client {
         let authority = Authority::load(&self.dir.join("tls/ca.pem")).unwrap();
         let config = ClientConfig::new([self.door("client")], authority)
+            .renew_session(false)
             .password("admin", "secret")
             .patience(patience);
         Client::connect(config).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))

@@ -207,7 +207,8 @@ async fn every_value_is_copied_once_while_the_leaders_of_the_target_are_killed()
     for node in ["n1", "n2", "n3"] {
         give_credentials(&target.dir.join(node), &there);
     }
-    let config = ClientConfig::from_profile(target.dir.join("client.toml")).unwrap();
+    let config =
+        ClientConfig::from_profile(target.dir.join("client.toml")).unwrap().renew_session(false);
     let reader = Client::connect(config.patience(patient())).await.unwrap();
     let writer = client(&source).await;
     begin(&writer, &source, &reader).await;

@@ -104,6 +104,7 @@ fn an_idle_cluster_keeps_its_leader_after_a_slow_period_and_then_replaces_it_qui
             }
         };
         let config = ClientConfig::new(world.listen_addresses(), authority())
+            .renew_session(false)
             .password("admin", ADMIN_PASSWORD);
         set_flush(&world, Duration::from_millis(900));
         world.run_program(ClientId(1), async move {
@@ -145,6 +146,7 @@ fn purges_on_slow_disks_replace_no_leader() {
         until(BOOTSTRAP, || world.machines.iter().all(|machine| machine.running().is_some())).await;
         let first = leader(&world).unwrap();
         let config = ClientConfig::new(world.listen_addresses(), authority())
+            .renew_session(false)
             .password("admin", ADMIN_PASSWORD);
         world.run_program(ClientId(1), async move {
             let client = Client::connect(config).await.unwrap();

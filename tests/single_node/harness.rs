@@ -283,6 +283,7 @@ impl Node {
         // On a busy machine the node may be silent for seconds, and a client that leaves it gets other events.
         let patience = Patience { dead: PATIENCE, ..Patience::default() };
         let config = ClientConfig::new([self.address().to_string()], self.authority.clone())
+            .renew_session(false)
             .password("admin", "secret")
             .patience(patience);
         soon(Client::connect(change(config))).await

@@ -8,7 +8,6 @@
 #![expect(clippy::print_stdout, reason = "it is what the example does")]
 
 use std::error::Error;
-use std::time::Duration;
 
 use quorate::client::{Client, ClientConfig, Event};
 
@@ -18,9 +17,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let profile = arguments.next().unwrap_or_else(|| "quorate-dev/client.toml".to_owned());
     let selector = arguments.next().unwrap_or_else(|| "?.*//".to_owned());
 
-    let config =
-        ClientConfig::from_profile(profile)?.renew_session(true).timeout(Duration::from_secs(10));
-    let client = Client::connect(config).await?;
+    let client = Client::connect(ClientConfig::from_profile(profile)?).await?;
     let mut events = client.subscribe(&selector).await?;
     while let Some(event) = events.next().await {
         match &event {

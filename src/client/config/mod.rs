@@ -60,8 +60,9 @@ pub struct ClientConfig {
     /// The size of the *window*, which limits the number of unanswered commands. The default is 1,024, and the node may
     /// enforce a lower limit. A command takes one slot in the window, plus one for every 64 KiB of its size.
     pub window: u32,
-    /// The number of batches that an event stream buffers for the application. The default is 16. A batch holds up to
-    /// 256 events or 256 KiB.
+    /// The limit of the unread events of all streams together, in units of 256 KiB. The default is 16, which is 4 MiB. Above
+    /// half of it, stalled streams skip replaced values. Above all of it, the client stops taking events from its node.
+    /// Retained initial values do not count.
     pub event_batches: usize,
     /// The timeouts for connecting, reconnecting and waiting for replies.
     pub patience: Patience,
@@ -71,7 +72,7 @@ pub struct ClientConfig {
     /// How long the client's thread polls the network after a send, before it sleeps. The default is zero, which turns
     /// polling off. See the method [`poll`](Self::poll()).
     pub poll: Duration,
-    /// Whether the client replaces a session that was lost. This is disabled by default. See the method
+    /// Whether the client replaces a session that was lost. This is enabled by default. See the method
     /// [`renew_session`](Self::renew_session()).
     pub renew_session: bool,
     /// The timeout of a whole call. See the method [`timeout`](Self::timeout()).
@@ -89,11 +90,12 @@ pub struct Patience {
     /// How long the client tries to resume its session after losing the connection, and how long the cluster keeps the
     /// session without a connection. The default is 60 s.
     pub reconnect: Duration,
-    /// How long the client tries to resume its session, if this is longer than `reconnect`. The default is 0 s.
+    /// How long the client tries to resume its session, if [renewal](ClientConfig::renew_session()) is off and this is
+    /// longer than `reconnect`. The default is 0 s.
     /// Sessions do not expire while the cluster is stopped or has no quorum, so a client that keeps trying can resume
     /// after the outage.
     pub outage: Duration,
-    /// How long a call waits for the outcome of a command or the result of a read. The default is 10 s.
+    /// How long a call waits for the outcome of a command or the result of a read. The default is 30 s.
     pub request: Duration,
     /// How long the node may be silent while a request is unanswered, before the client tries another node in parallel.
     /// The default is 250 ms, and the client always waits for at least four round trips.
@@ -121,7 +123,7 @@ impl Default for Patience {
             connect: Duration::from_secs(10),
             reconnect: Duration::from_secs(60),
             outage: Duration::ZERO,
-            request: Duration::from_secs(10),
+            request: Duration::from_secs(30),
             unanswered: Duration::from_millis(250),
             heartbeat: Duration::ZERO,
             dead: Duration::from_secs(5),
@@ -153,7 +155,7 @@ impl ClientConfig {
             patience: Patience::default(),
             search: None,
             poll: Duration::ZERO,
-            renew_session: false,
+            renew_session: true,
             timeout: None,
         }
     }
@@ -216,7 +218,10 @@ impl ClientConfig {
         Self { poll: limit, ..self }
     }
 
-    /// Makes the client outlive its session. The client keeps trying to reconnect, and opens a new session if the old one
+    /// Sets whether the client outlives its session, as it does by default. Without renewal, the client ends with its session,
+    /// or when it has reached no node for [`Patience::reconnect`].
+    ///
+    /// With renewal, the client keeps trying to reconnect, and opens a new session if the old one
     /// has expired or the cluster was restored. It then repeats its subscriptions, handlers and will. Each event stream
     /// receives [`Event::Reset`](crate::Event::Reset) and the current values, and locks are
     /// [lost](crate::SessionLock::lost).
@@ -231,10 +236,12 @@ impl ClientConfig {
         Self { renew_session, ..self }
     }
 
-    /// Sets the timeout of commands, reads and requests to other clients. It replaces [`Patience::request`], and also
-    /// covers the wait for room in the window, after which a call fails with
-    /// [`RequestError::NotSent`](crate::RequestError::NotSent). It does not limit the wait for a lock, an event or a
-    /// [`Pending`](crate::Pending).
+    /// Sets the timeout of commands, reads and requests to other clients, in place of [`Patience::request`] (30 s). It does
+    /// not limit the wait for a lock, an event or a [`Pending`](crate::Pending).
+    ///
+    /// The timeout includes the wait for room in the window, after which a call fails with
+    /// [`RequestError::NotSent`](crate::RequestError::NotSent). Only if you turn renewal off and set no timeout does that
+    /// wait last as long as the session.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }

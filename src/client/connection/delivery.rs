@@ -1,17 +1,18 @@
 //! Reads the event stream and the bulk streams of one connection and passes events to local streams.
 //!
-//! A full local stream stops reading from the node, which flow control then slows down. Rows of fetches
-//! are still read, so a program may fetch while it does not take events.
+//! A full backlog stops the reading of events, which flow control then holds back at the node. Bulk streams are still
+//! read: a node can open only a few of them, and ends the connection of a client that leaves one unread.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::{BoxFuture, select_all};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use tokio::sync::mpsc;
 
 use super::end::End;
 use super::failure_detector::LastSeen;
-use crate::deliveries::{Chunk, Flushed, SubscriptionState, Taken, Violation};
+use crate::deliveries::{SubscriptionState, Taken, Violation};
 use crate::shared::Shared;
 use quorate_model::id::Position;
 use quorate_protocol::delivery::{BulkMessage, BulkPurpose, EventMessage};
@@ -39,8 +40,6 @@ enum Next {
     Read(Source),
     /// Wait with this event for a bulk stream.
     Hold(EventMessage),
-    /// Wait for the announcement of this bulk stream.
-    Await(u64, Position),
     /// It has ended.
     Finished,
 }
@@ -51,27 +50,22 @@ type Arrival = (Source, FrameReceiver, Result<Option<Frame>, ReceiveError>);
 struct Streams<'a> {
     shared: &'a Shared,
     arriving: FuturesUnordered<BoxFuture<'static, Arrival>>,
-    /// Streams of events that are read again when the local streams have room.
+    /// Streams of events that are read again when the backlog has room.
     resting: Vec<(Source, FrameReceiver)>,
     /// Events that wait for a bulk stream; at most one of each log.
     held: Vec<(EventMessage, FrameReceiver)>,
-    /// Bulk streams that arrived before their announcement: their content may belong after a reset. At
-    /// most as many as the node may open.
-    unannounced: Vec<(u64, Position, FrameReceiver)>,
+    /// What has arrived of bulk streams before their announcement, since it may belong after a reset.
+    early: BTreeMap<u64, (Position, Vec<BulkMessage>)>,
 }
 
 /// Delivers until the connection ends.
 pub(crate) async fn deliver(shared: &Shared, last_seen: &LastSeen, connection: &Connection) -> End {
     let arriving = FuturesUnordered::new();
-    let mut streams = Streams {
-        shared,
-        arriving,
-        resting: Vec::new(),
-        held: Vec::new(),
-        unannounced: Vec::new(),
-    };
+    let mut streams =
+        Streams { shared, arriving, resting: Vec::new(), held: Vec::new(), early: BTreeMap::new() };
     loop {
-        let Flushed { stalled, blocked } = shared.deliveries().flush();
+        shared.deliveries().flush(shared.age_ms());
+        let blocked = shared.backlog.is_full();
         if !blocked {
             streams.wake();
         }
@@ -88,17 +82,10 @@ pub(crate) async fn deliver(shared: &Shared, last_seen: &LastSeen, connection: &
                     return end;
                 }
             }
-            () = room(&stalled), if !stalled.is_empty() => {}
+            () = shared.backlog.until_not_full(), if blocked => {}
             () = shared.to_deliver.notified() => {}
         }
     }
-}
-
-/// Waits until one of these local streams has room, or was dropped.
-async fn room(stalled: &[mpsc::Sender<Chunk>]) {
-    let rooms = stalled.iter().map(|sender| Box::pin(sender.reserve()));
-    // The permit is returned here and taken by the next flush.
-    drop(select_all(rooms).await);
 }
 
 impl Streams<'_> {
@@ -110,7 +97,7 @@ impl Streams<'_> {
         }));
     }
 
-    /// All events have been delivered: paused streams are read again.
+    /// The backlog has room: paused streams are read again.
     fn wake(&mut self) {
         for (source, receiver) in std::mem::take(&mut self.resting) {
             self.read(source, receiver);
@@ -118,60 +105,64 @@ impl Streams<'_> {
     }
 
     /// Processes a frame and those that have arrived after it.
-    fn turn(
-        &mut self,
-        source: Source,
-        mut receiver: FrameReceiver,
-        frame: Frame,
-    ) -> Result<(), End> {
-        match self.take(source, frame, &mut receiver)? {
-            Next::Read(source @ (Source::New | Source::Rows(_))) => self.read(source, receiver),
-            Next::Read(source) => self.resting.push((source, receiver)),
-            Next::Hold(event) => self.held.push((event, receiver)),
-            Next::Await(bulk, position) => self.unannounced.push((bulk, position, receiver)),
-            Next::Finished => {}
-        }
-        self.read_announced();
-        // A bulk stream has advanced: it may have introduced the topic of the waiting event.
-        let has_advanced = source != Source::Events;
-        let held = if has_advanced { std::mem::take(&mut self.held) } else { Vec::new() };
-        for (event, mut receiver) in held {
-            let shared = self.shared;
-            let waits = take_event(shared, &mut shared.deliveries(), event)?;
-            match waits {
-                Some(event) => self.held.push((event, receiver)),
-                None => match receiver.buffered() {
-                    Ok(Some(frame)) => self.turn(Source::Events, receiver, frame)?,
-                    Ok(None) => self.resting.push((Source::Events, receiver)),
-                    Err(_) => return Err(End::Lost),
-                },
+    fn turn(&mut self, source: Source, receiver: FrameReceiver, frame: Frame) -> Result<(), End> {
+        let shared = self.shared;
+        let mut released = Vec::new();
+        let mut next = Some((source, receiver, frame));
+        while let Some((source, mut receiver, frame)) = next {
+            match self.take(source, frame, &mut receiver)? {
+                Next::Read(source @ (Source::New | Source::Rows(_))) => self.read(source, receiver),
+                // Retained values do not count in the backlog.
+                Next::Read(source @ Source::Initial(..)) if shared.config.retain_values => {
+                    self.read(source, receiver);
+                }
+                Next::Read(source) => self.resting.push((source, receiver)),
+                Next::Hold(event) => self.held.push((event, receiver)),
+                Next::Finished => {}
             }
+            // A bulk stream has advanced: it may have introduced the topic of the waiting event.
+            let has_advanced = self.take_announced()? || source != Source::Events;
+            let held = if has_advanced { std::mem::take(&mut self.held) } else { Vec::new() };
+            for (event, mut receiver) in held {
+                let waits = take_event(shared, &mut shared.deliveries(), event)?;
+                match waits {
+                    Some(event) => self.held.push((event, receiver)),
+                    None => match receiver.buffered().map_err(|_| End::Lost)? {
+                        Some(frame) => released.push((Source::Events, receiver, frame)),
+                        None => self.resting.push((Source::Events, receiver)),
+                    },
+                }
+            }
+            next = released.pop();
         }
         Ok(())
     }
 
-    /// Starts to read the waiting bulk streams whose announcement has arrived.
-    fn read_announced(&mut self) {
-        if self.unannounced.is_empty() {
-            return;
+    /// Processes the early bulk streams whose announcement has arrived, and returns whether there were any.
+    fn take_announced(&mut self) -> Result<bool, End> {
+        if self.early.is_empty() {
+            return Ok(false);
         }
-        let deliveries = self.shared.deliveries();
-        for (bulk, position, receiver) in std::mem::take(&mut self.unannounced) {
-            if deliveries.is_announced(bulk) {
-                self.read(Source::Initial(bulk, position), receiver);
-            } else {
-                self.unannounced.push((bulk, position, receiver));
+        let mut deliveries = self.shared.deliveries();
+        let announced: Vec<_> =
+            self.early.extract_if(.., |bulk, _| !deliveries.is_early(*bulk)).collect();
+        let has_any = !announced.is_empty();
+        for (bulk, (position, messages)) in announced {
+            for message in messages {
+                take_initial(self.shared, &mut deliveries, bulk, position, message)?;
             }
         }
+        Ok(has_any)
     }
 
     fn take(
-        &self,
+        &mut self,
         mut source: Source,
         frame: Frame,
         receiver: &mut FrameReceiver,
     ) -> Result<Next, End> {
-        let mut deliveries = self.shared.deliveries();
+        let shared = self.shared;
+        let mut deliveries = shared.deliveries();
         let mut next = Some(frame);
         let mut deltas = 0;
         for _ in 0..TURN_FRAMES_MAX {
@@ -194,7 +185,7 @@ impl Streams<'_> {
     }
 
     fn frame(
-        &self,
+        &mut self,
         source: Source,
         kind: u8,
         body: Bytes,
@@ -209,10 +200,10 @@ impl Streams<'_> {
             }
             Source::New => match BulkMessage::decode(kind, body).map_err(broken)? {
                 BulkMessage::Begin(begin) => Ok(match begin.purpose {
-                    BulkPurpose::Initial(_) if !deliveries.is_announced(begin.bulk) => {
-                        Next::Await(begin.bulk, begin.position)
-                    }
                     BulkPurpose::Initial(_) => {
+                        if deliveries.is_early(begin.bulk) {
+                            self.early.insert(begin.bulk, (begin.position, Vec::new()));
+                        }
                         Next::Read(Source::Initial(begin.bulk, begin.position))
                     }
                     BulkPurpose::Fetch(correlation) => Next::Read(Source::Rows(correlation)),
@@ -229,8 +220,10 @@ impl Streams<'_> {
             Source::Initial(bulk, position) => {
                 let message = BulkMessage::decode(kind, body).map_err(broken)?;
                 let is_end = matches!(message, BulkMessage::End { .. });
-                let taken = deliveries.bulk(bulk, position, message).map_err(|_| out_of_place())?;
-                settle(shared, deliveries, &taken, position.index.is_local());
+                match self.early.get_mut(&bulk) {
+                    Some((_, messages)) => messages.push(message),
+                    None => take_initial(shared, deliveries, bulk, position, message)?,
+                }
                 Ok(if is_end { Next::Finished } else { Next::Read(source) })
             }
             Source::Rows(correlation) => {
@@ -241,6 +234,18 @@ impl Streams<'_> {
             }
         }
     }
+}
+
+fn take_initial(
+    shared: &Shared,
+    deliveries: &mut SubscriptionState,
+    bulk: u64,
+    position: Position,
+    message: BulkMessage,
+) -> Result<(), End> {
+    let taken = deliveries.bulk(bulk, position, message).map_err(|_| out_of_place())?;
+    settle(shared, deliveries, &taken, position.index.is_local());
+    Ok(())
 }
 
 /// Returns the event if it has to wait.

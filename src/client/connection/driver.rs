@@ -11,6 +11,7 @@ use super::live;
 use super::reconnect::reconnect;
 use crate::completion::Completions;
 use crate::connection::state::ConnectionState;
+use crate::deliveries::compaction;
 use crate::error::SessionEnded;
 use crate::renewal::lifetime;
 use crate::renewal::reopen::{Restoration, reopen};
@@ -29,14 +30,15 @@ pub(crate) async fn drive(shared: Arc<Shared>, dialer: Dialer, first: Link) {
     let mut restoration = Restoration::default();
     let reason = loop {
         let reason = {
-            let watching = pin!(futures::future::join(
+            let watching = pin!(futures::future::join3(
                 restoration.close_refused(&shared),
-                lifetime::confirm(&shared)
+                lifetime::confirm(&shared),
+                compaction::run(&shared)
             ));
             tokio::select! {
                         biased;
                         reason = serve(&shared, &dialer, link) => reason,
-                        ((), never) = WhenWoken::new(watching) => match never {},
+                        ((), never, _) = WhenWoken::new(watching) => match never {},
             }
         };
         match Box::pin(reopen(&shared, &dialer, reason)).await {
@@ -44,6 +46,10 @@ pub(crate) async fn drive(shared: Arc<Shared>, dialer: Dialer, first: Link) {
             Err(reason) => break reason,
         }
     };
+    // A program that has turned renewal off expects the end.
+    if shared.config.renew_session && reason != SessionEnded::Closed {
+        tracing::warn!(%reason, "the client has stopped");
+    }
     shared.end(reason);
     drop(guard);
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | writer | something to send, or the failure detector's next check | the node |
 //! | reader | the control stream | callers, the writer |
-//! | delivery | events, bulk streams, room in local streams | local streams, callers of fetches |
+//! | delivery | events, bulk streams, room in the backlog | local streams, callers of fetches |
 //! | hedge | a silent or suspended node | the driver, with another connection |
 //!
 //! They are one task: when one part ends, all do, and the driver decides what follows. Each part is polled only after

@@ -43,10 +43,10 @@ impl Batches {
     /// Returns the next batch if all of it has already arrived, without waiting.
     pub fn try_next(&mut self) -> Option<Vec<Event>> {
         loop {
-            if let Some(batch) = self.events.chunk.complete(&mut self.open) {
+            if let Some(batch) = self.events.reader.chunk.complete(&mut self.open) {
                 return Some(batch);
             }
-            self.events.chunk = self.events.chunks.try_recv().ok()?;
+            self.events.reader.try_refill()?;
         }
     }
 
@@ -63,12 +63,11 @@ impl Stream for Batches {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Vec<Event>>> {
         let Self { events, open } = self.get_mut();
         loop {
-            if let Some(batch) = events.chunk.complete(open) {
+            if let Some(batch) = events.reader.chunk.complete(open) {
                 return Poll::Ready(Some(batch));
             }
-            match ready!(events.chunks.poll_recv(context)) {
-                Some(chunk) => events.chunk = chunk,
-                None => return Poll::Ready(None),
+            if !ready!(events.reader.poll_refill(context)) {
+                return Poll::Ready(None);
             }
         }
     }

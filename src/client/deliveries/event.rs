@@ -8,9 +8,9 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures::Stream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
-use super::Chunk;
+use super::Reader;
 use crate::connection::state::ConnectionState;
 use crate::error::SessionEnded;
 use crate::value::Value;
@@ -54,6 +54,14 @@ impl Topic {
     /// either.
     pub(crate) fn passes_values_on(&self) -> bool {
         self.properties.get("DONT_RETAIN_VALUE").is_some_and(|set| set == "true")
+    }
+
+    /// Whether a slow reader may miss a value of the topic in favour of a newer one.
+    pub(crate) fn is_conflated(&self) -> bool {
+        let property = |key| self.properties.get(key).map(String::as_str);
+        matches!(property("CONFLATION"), None | Some("conflate" | "always"))
+            && property("TIME_SERIES") != Some("true")
+            && !self.passes_values_on()
     }
 }
 
@@ -144,7 +152,7 @@ pub enum Event {
     Lagged {
         /// The session's position.
         position: Position,
-        /// The number of skipped values that the node counted.
+        /// The number of skipped values. A node counts them for the whole session, and the client for each stream.
         skipped: u64,
     },
     /// No event up to this position is missing. An application that stores its position can advance it to this
@@ -223,13 +231,12 @@ impl Event {
 /// The events of one subscription or listener. They arrive in order, without gaps or duplicates, across all connections
 /// of the session. The stream closes when the session ends.
 ///
-/// Keep reading every stream. When one stream has a few thousand unread events, or one to two megabytes of them, the
-/// client stops reading from the node. Its other streams then wait too, and the session lags. Dropping the stream
-/// cancels the subscription.
+/// A stream that is not read never delays the replies to calls. It skips replaced values where its topics allow that (see
+/// [`Event::Lagged`]). When the other unread events of all streams exceed 4 MiB, the client stops taking events from the
+/// node, and its other streams wait too. Dropping the stream cancels the subscription.
 #[derive(Debug)]
 pub struct EventStream {
-    pub(crate) chunks: mpsc::Receiver<Chunk>,
-    pub(crate) chunk: Chunk,
+    pub(crate) reader: Reader,
     pub(crate) states: watch::Receiver<ConnectionState>,
     pub(crate) guard: Guard,
     /// The start position. The node may repeat the beginning of that command, which only batches need.
@@ -257,8 +264,8 @@ impl fmt::Debug for Guard {
 impl EventStream {
     /// The next event of the current chunk, without the changes that the program received before its start position.
     fn next_of_chunk(&mut self) -> Option<Event> {
-        let Some(received) = self.received else { return self.chunk.next() };
-        self.chunk.find(|event| match event {
+        let Some(received) = self.received else { return self.reader.chunk.next() };
+        self.reader.chunk.find(|event| match event {
             Event::Value { position, initial: false, .. }
             | Event::Added { position, .. }
             | Event::Removed { position, .. } => {
@@ -270,12 +277,7 @@ impl EventStream {
 
     /// Waits for the next event. Returns `None` when the session has ended. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<Event> {
-        loop {
-            if let Some(event) = self.next_of_chunk() {
-                return Some(event);
-            }
-            self.chunk = self.chunks.recv().await?;
-        }
+        std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
     /// Returns the next event if it has already arrived, without waiting.
@@ -284,7 +286,7 @@ impl EventStream {
             if let Some(event) = self.next_of_chunk() {
                 return Some(event);
             }
-            self.chunk = self.chunks.try_recv().ok()?;
+            self.reader.try_refill()?;
         }
     }
 
@@ -293,7 +295,7 @@ impl EventStream {
     #[doc(hidden)]
     pub fn continues_with_initial_value(&self) -> bool {
         // No chunk ends between the two.
-        matches!(self.chunk.peek(), Some(Event::Value { initial: true, .. }))
+        matches!(self.reader.chunk.peek(), Some(Event::Value { initial: true, .. }))
     }
 
     /// Returns the reason why the session ended. Call this after the stream has closed.
@@ -311,9 +313,8 @@ impl Stream for EventStream {
             if let Some(event) = self.next_of_chunk() {
                 return Poll::Ready(Some(event));
             }
-            match ready!(self.chunks.poll_recv(context)) {
-                Some(chunk) => self.chunk = chunk,
-                None => return Poll::Ready(None),
+            if !ready!(self.reader.poll_refill(context)) {
+                return Poll::Ready(None);
             }
         }
     }

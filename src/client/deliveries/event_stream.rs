@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Announced, Replay, SubscriptionState, Taken, Violation};
+use super::{Announced, Replay, Role, SubscriptionState, Taken, Violation};
 use crate::deliveries::event::Event;
 use quorate_model::id::{Index, Lineage, Position};
 use quorate_model::topic::headers::Headers;
@@ -118,7 +118,7 @@ impl SubscriptionState {
         };
         let taken = match event {
             delivery::Event::Value(new) => {
-                if let Err(new) = self.value(position, new)? {
+                if let Err(new) = self.value(position, last, new)? {
                     let event = delivery::Event::Value(new);
                     return Ok(Taken::Later(EventMessage::Event { position, last, event }));
                 }
@@ -186,13 +186,19 @@ impl SubscriptionState {
     fn happened(&mut self, position: Position, event: delivery::Event) -> Result<Taken, Violation> {
         match event {
             delivery::Event::Value(new) => {
-                self.value(position, new)?.map_err(|_| Violation::UnknownTopic)?;
+                self.value(position, false, new)?.map_err(|_| Violation::UnknownTopic)?;
             }
             // A node introduces known topics again if it cannot know what had arrived.
             delivery::Event::Subscribed { topic, .. } if self.log.topics.contains(topic) => {}
             delivery::Event::Subscribed { topic, specification, path } => {
                 let topic = self.log.topics.describe(topic, specification, path);
-                self.introduce(topic, Index::default(), position, None, Headers::none());
+                self.introduce(
+                    topic,
+                    Index::default(),
+                    position,
+                    (None, Headers::none()),
+                    Role::Plain,
+                );
             }
             delivery::Event::Unsubscribed { topic, reason } => {
                 self.log.taken_too_slowly.remove(&topic);
@@ -205,7 +211,7 @@ impl SubscriptionState {
                     }
                     let topic = known.topic;
                     let event = Event::Unsubscribed { position, topic, reason };
-                    self.streams.push(&known.routes, event);
+                    self.streams.push(&known.routes, event, Role::Plain);
                 }
             }
             delivery::Event::Notified { listener, change, topic, .. }
@@ -219,7 +225,7 @@ impl SubscriptionState {
                     NotifiedChange::Deselected => Event::Deselected { position, topic },
                     NotifiedChange::Unknown => return Ok(Taken::Done),
                 };
-                self.streams.push(&[u64::from(listener)], event);
+                self.streams.push(&[u64::from(listener)], event, Role::Plain);
             }
             delivery::Event::Reset { reason, lineage } => {
                 self.start_over(position, reason, lineage);
@@ -260,6 +266,8 @@ impl SubscriptionState {
         }
         self.log.topics.clear();
         self.log.taken_too_slowly.clear();
+        let unfinished = self.log.announced.iter().filter_map(|announced| announced.bulk);
+        self.log.void_bulks = unfinished.fold(self.log.void_bulks, u64::max);
         self.forget_bulks();
         self.streams.list_again(is_local);
     }
@@ -268,8 +276,13 @@ impl SubscriptionState {
     fn value(
         &mut self,
         position: Position,
+        last: bool,
         new: NewValue,
     ) -> Result<Result<(), NewValue>, Violation> {
+        let is_alone = new.single || last && position.ordinal == 0;
+        // A node skips nothing in a replay either.
+        let is_replaceable = is_alone && !new.transient && !self.is_replaying();
+        let role = if is_replaceable { Role::Replaceable } else { Role::Plain };
         let Some(known) = self.log.topics.get_mut(new.topic) else {
             return match new {
                 // Its value comes with the initial ones.
@@ -300,7 +313,7 @@ impl SubscriptionState {
         }
         let topic = Arc::clone(&known.topic);
         let event = Event::Value { position, topic, value, initial: false, headers, transient };
-        self.streams.push(&known.routes, event);
+        self.streams.push(&known.routes, event, role);
         Ok(Ok(()))
     }
 }

@@ -3,10 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
-use tokio::sync::mpsc::error::TrySendError;
-
-use super::event_queue::{Chunk, Waiting};
+use super::backlog::Backlog;
+use super::event_queue::{Inbox, Reader, Role, Waiting};
 use crate::deliveries::event::Event;
 use quorate_model::id::{Position, TopicId};
 use quorate_model::selector::Selector;
@@ -18,25 +16,40 @@ use quorate_protocol::delivery::NotifiedChange;
 pub(crate) enum StreamKind {
     /// Events of the subscribed topics that the selector matches.
     Topics(Arc<Selector>),
+    /// Events of all subscribed topics. The stream has no selection of its own.
+    Session,
     /// Notifications of the listener with the stream's own number.
     Listener,
 }
 
-/// State after a round of delivery.
-#[derive(Debug, Default)]
-pub(crate) struct Flushed {
-    /// The channels of local streams that are full and have more events queued.
-    pub(crate) stalled: Vec<mpsc::Sender<Chunk>>,
-    /// One of them has so much queued that the client must stop reading from the node.
-    pub(crate) blocked: bool,
+impl StreamKind {
+    /// The branches that contain all of its topics; the empty text is the root.
+    pub(super) fn branches(&self) -> Vec<String> {
+        match self {
+            Self::Topics(selector) => selector.prefixes().collect(),
+            Self::Session => vec![String::new()],
+            Self::Listener => Vec::new(),
+        }
+    }
+
+    /// Whether the stream receives the events of a subscribed topic.
+    pub(super) fn receives(&self, path: &TopicPath) -> bool {
+        match self {
+            Self::Topics(selector) => selector.matches(path),
+            Self::Session => true,
+            Self::Listener => false,
+        }
+    }
 }
 
 /// One local stream of events.
 #[derive(Debug)]
 struct LocalStream {
     sort: StreamKind,
-    sender: mpsc::Sender<Chunk>,
+    inbox: Arc<Inbox>,
     waiting: Waiting,
+    /// Its number is in the list of the next flush.
+    is_due: bool,
     /// Topics that a listener was notified of during an unfinished change, as another node would repeat
     /// them.
     listed: Option<BTreeSet<TopicId>>,
@@ -50,31 +63,59 @@ impl LocalStream {
     }
 }
 
+impl Drop for LocalStream {
+    fn drop(&mut self) {
+        self.inbox.close();
+    }
+}
+
 /// The local streams of a session, by their numbers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct LocalStreams {
     streams: BTreeMap<u64, LocalStream>,
+    /// The streams by their branches, so that a new topic is not compared with every selector.
+    by_branch: BTreeMap<String, BTreeSet<u64>>,
+    /// The streams that have events, or the end of a batch, to pass on. Others cost a flush nothing.
+    due: Vec<u64>,
+    backlog: Arc<Backlog>,
     /// The number of the stream that was added last.
     last: u64,
     /// Scratch space for the routes of one topic.
     routes: Vec<u64>,
     /// The count of batch ends. A queue compares it when it is used, so an end costs nothing for idle streams.
     ends: u64,
+    has_ended: bool,
 }
 
 impl LocalStreams {
-    /// Adds a local stream; returns its number and its queue.
-    pub(super) fn add(
-        &mut self,
-        sort: StreamKind,
-        sender: mpsc::Sender<Chunk>,
-    ) -> (u64, &mut Waiting) {
+    pub(super) fn new(backlog: Arc<Backlog>) -> Self {
+        Self {
+            streams: BTreeMap::new(),
+            by_branch: BTreeMap::new(),
+            due: Vec::new(),
+            backlog,
+            last: 0,
+            routes: Vec::new(),
+            ends: 0,
+            has_ended: false,
+        }
+    }
+
+    /// Adds a local stream; returns its number and the program's end of it.
+    pub(super) fn add(&mut self, sort: StreamKind) -> (u64, Reader) {
         self.last += 1;
         let listed = matches!(sort, StreamKind::Listener).then(BTreeSet::new);
         let (waiting, listed_locally) = (Waiting::default(), listed.clone());
-        let stream = LocalStream { sort, sender, waiting, listed, listed_locally };
-        let stream = self.streams.entry(self.last).or_insert(stream);
-        (self.last, stream.waiting.after(self.ends))
+        let inbox = Inbox::new(Arc::clone(&self.backlog));
+        let reader = Reader::new(Arc::clone(&inbox));
+        let stream = LocalStream { sort, inbox, waiting, is_due: false, listed, listed_locally };
+        if !self.has_ended {
+            for branch in stream.sort.branches() {
+                self.by_branch.entry(branch).or_default().insert(self.last);
+            }
+            self.streams.insert(self.last, stream);
+        }
+        (self.last, reader)
     }
 
     /// Ends the open batch of every stream.
@@ -84,7 +125,16 @@ impl LocalStreams {
 
     /// Removes a local stream; returns its kind if it existed.
     pub(super) fn remove(&mut self, number: u64) -> Option<StreamKind> {
-        self.streams.remove(&number).map(|stream| stream.sort)
+        let sort = self.streams.remove(&number)?.sort.clone();
+        for branch in sort.branches() {
+            if let Some(numbers) = self.by_branch.get_mut(&branch)
+                && numbers.remove(&number)
+                && numbers.is_empty()
+            {
+                self.by_branch.remove(&branch);
+            }
+        }
+        Some(sort)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -93,57 +143,61 @@ impl LocalStreams {
 
     /// The streams that receive events of the topic with this path.
     pub(super) fn routes(&mut self, path: &TopicPath) -> &[u64] {
-        let receives = |stream: &LocalStream| match &stream.sort {
-            StreamKind::Topics(selector) => selector.matches(path),
-            StreamKind::Listener => false,
-        };
-        let receiving = self.streams.iter().filter(|(_, stream)| receives(stream));
+        let text = path.as_str();
+        let above = text.match_indices('/').filter_map(|(end, _)| text.get(..end));
+        let near = above.chain(["", text]).filter_map(|branch| self.by_branch.get(branch));
         self.routes.clear();
-        self.routes.extend(receiving.map(|(number, _)| *number));
+        self.routes.extend(near.flatten());
+        self.routes.sort_unstable();
+        self.routes.dedup();
+        self.routes.retain(|it| self.streams.get(it).is_some_and(|it| it.sort.receives(path)));
         &self.routes
     }
 
     /// The queue of a local stream, if it exists.
     pub(super) fn waiting(&mut self, number: u64) -> Option<&mut Waiting> {
-        self.streams.get_mut(&number).map(|stream| stream.waiting.after(self.ends))
+        let stream = self.streams.get_mut(&number)?;
+        if !std::mem::replace(&mut stream.is_due, true) {
+            self.due.push(number);
+        }
+        Some(stream.waiting.after(self.ends))
     }
 
     /// Queues an event for these local streams; the last one gets it without a copy.
-    pub(super) fn push(&mut self, routes: &[u64], event: Event) {
+    pub(super) fn push(&mut self, routes: &[u64], event: Event, role: Role) {
         let Some((last, others)) = routes.split_last() else { return };
         for number in others {
             if let Some(waiting) = self.waiting(*number) {
-                waiting.push(event.clone());
+                waiting.push(event.clone(), role);
             }
         }
         if let Some(waiting) = self.waiting(*last) {
-            waiting.push(event);
+            waiting.push(event, role);
         }
     }
 
     /// Queues an event for every local stream.
     pub(super) fn push_all(&mut self, event: &Event) {
-        for stream in self.streams.values_mut() {
-            stream.waiting.after(self.ends).push(event.clone());
-        }
+        let all: Vec<u64> = self.streams.keys().copied().collect();
+        self.push(&all, event.clone(), Role::Plain);
     }
 
     /// Queues an event for these local streams and for all listeners.
     pub(super) fn push_to_listeners_and(&mut self, numbers: &BTreeSet<u64>, event: &Event) {
-        for (number, stream) in &mut self.streams {
-            if matches!(stream.sort, StreamKind::Listener) || numbers.contains(number) {
-                stream.waiting.after(self.ends).push(event.clone());
-            }
-        }
+        let concerned = self.streams.iter().filter(|(number, stream)| {
+            matches!(stream.sort, StreamKind::Listener) || numbers.contains(number)
+        });
+        let concerned: Vec<u64> = concerned.map(|(number, _)| *number).collect();
+        self.push(&concerned, event.clone(), Role::Plain);
     }
 
     /// Queues `Current` for those of these streams that subscribe to topics.
     pub(super) fn push_current(&mut self, numbers: &[u64], position: Position) {
         for number in numbers {
-            if let Some(LocalStream { sort: StreamKind::Topics(_), waiting, .. }) =
-                self.streams.get_mut(number)
+            if self.streams.get(number).is_some_and(|it| matches!(it.sort, StreamKind::Topics(_)))
+                && let Some(waiting) = self.waiting(*number)
             {
-                waiting.after(self.ends).push(Event::Current { position });
+                waiting.push(Event::Current { position }, Role::Current);
                 waiting.awaits_current = false;
             }
         }
@@ -178,31 +232,27 @@ impl LocalStreams {
         }
     }
 
-    /// Passes queued events to the local streams, as far as they have room.
-    pub(super) fn flush(&mut self) -> Flushed {
-        let mut flushed = Flushed::default();
-        for stream in self.streams.values_mut() {
-            let LocalStream { sender, waiting, .. } = stream;
-            while waiting.after(self.ends).has_chunk() {
-                match sender.try_reserve() {
-                    Ok(room) => room.send(waiting.take_chunk()),
-                    Err(TrySendError::Full(())) => {
-                        flushed.stalled.push(sender.clone());
-                        flushed.blocked |= waiting.is_full();
-                        break;
-                    }
-                    // The stream was dropped: its events are discarded.
-                    Err(TrySendError::Closed(())) => *waiting = Waiting::default(),
-                }
-            }
-        }
-        flushed
+    /// Passes the waiting events to the program.
+    pub(super) fn flush(&mut self, now_ms: u64) {
+        self.due.retain(|number| {
+            self.streams.get_mut(number).is_some_and(|stream| {
+                stream.is_due = stream.waiting.after(self.ends).move_to(&stream.inbox, now_ms);
+                stream.is_due
+            })
+        });
+    }
+
+    /// The inboxes that a compaction may help, and whose oldest event has waited since before this time.
+    pub(super) fn stalled(&self, since_ms: u64) -> Vec<Arc<Inbox>> {
+        let inboxes = self.streams.values().map(|stream| &stream.inbox);
+        inboxes.filter(|inbox| inbox.is_stalled(since_ms)).cloned().collect()
     }
 
     /// Every local stream ends after its queued events.
     pub(super) fn end(&mut self) {
-        self.flush();
-        // A full stream loses what is still queued, not its end.
+        self.flush(u64::MAX);
         self.streams.clear();
+        self.by_branch.clear();
+        self.has_ended = true;
     }
 }

@@ -2,9 +2,11 @@
 //! the routing of events to local streams.
 //!
 //! Plain state without I/O. It takes decoded frames of the event stream and of bulk streams, drops
-//! duplicates, and queues chunks of events for each local stream.
+//! duplicates, and queues the events of each local stream.
 
+pub(super) mod backlog;
 pub(super) mod batches;
+pub(super) mod compaction;
 pub(super) mod event;
 mod event_queue;
 mod event_stream;
@@ -17,13 +19,14 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
 
+use backlog::Backlog;
 use event::{Event, Topic};
-pub(super) use event_queue::Chunk;
+pub(super) use event_queue::Reader;
+use event_queue::Role;
 use event_stream::Stream;
 use local_streams::LocalStreams;
-pub(super) use local_streams::{Flushed, StreamKind};
+pub(super) use local_streams::StreamKind;
 use topic_table::{Known, KnownTopics};
 
 use quorate_model::id::{Index, LOCAL, Lineage, Position, TopicId};
@@ -123,6 +126,8 @@ struct LogEvents {
     /// The positions at which topics were unsubscribed, for topics that an unfinished bulk stream may
     /// still contain.
     ended: HashMap<TopicId, Position>,
+    /// Resets have discarded the bulk streams of this connection up to this number.
+    void_bulks: u64,
     /// Topics that this node unsubscribed because the session was too slow. Other nodes do not know
     /// that: after a resume they would send these topics' updates without introducing the topics again.
     taken_too_slowly: BTreeSet<TopicId>,
@@ -142,6 +147,7 @@ impl LogEvents {
             topics: KnownTopics::default(),
             announced: VecDeque::new(),
             ended: HashMap::default(),
+            void_bulks: 0,
             taken_too_slowly: BTreeSet::new(),
         }
     }
@@ -167,13 +173,18 @@ impl LogEvents {
 
 impl SubscriptionState {
     /// `from`: position at which the events start; `None`: with current values.
-    pub(super) fn new(retain_values: bool, lineage: Lineage, from: Option<Position>) -> Self {
+    pub(super) fn new(
+        retain_values: bool,
+        lineage: Lineage,
+        from: Option<Position>,
+        backlog: Arc<Backlog>,
+    ) -> Self {
         Self {
             retain_values,
             with_progress: false,
             log: LogEvents::new(lineage, from),
             local: LogEvents::new(Lineage::default(), None),
-            streams: LocalStreams::default(),
+            streams: LocalStreams::new(backlog),
             refused_start: None,
         }
     }
@@ -259,23 +270,19 @@ impl SubscriptionState {
 
     /// Adds a local stream of events. It starts with the matching topics that the session is subscribed
     /// to already.
-    pub(super) fn subscribe(&mut self, sort: StreamKind, sender: mpsc::Sender<Chunk>) -> u64 {
-        let selector = match &sort {
-            StreamKind::Topics(selector) => Some(Arc::clone(selector)),
-            StreamKind::Listener => None,
-        };
-        let (number, waiting) = self.streams.add(sort, sender);
-        if let Some(selector) = selector {
+    pub(super) fn subscribe(&mut self, sort: &StreamKind) -> (u64, Reader) {
+        let (number, reader) = self.streams.add(sort.clone());
+        if !matches!(sort, StreamKind::Listener)
+            && let Some(waiting) = self.streams.waiting(number)
+        {
             if let Some(reset) = &self.refused_start {
-                waiting.push(reset.clone());
+                waiting.push(reset.clone(), Role::Plain);
             }
             for log in [&mut self.log, &mut self.local] {
-                for known in log.topics.add_route(number, |path| selector.matches(path)) {
-                    known.introduce(waiting);
-                }
+                log.topics.add_route(number, sort, |known| known.introduce(waiting, Role::Current));
             }
         }
-        number
+        (number, reader)
     }
 
     /// The first batch of this local stream lasts until its [`Event::Current`], unless the stream replays the past.
@@ -295,9 +302,9 @@ impl SubscriptionState {
     /// Removes a local stream of events; returns its kind if it existed.
     pub(super) fn unsubscribe(&mut self, number: u64) -> Option<StreamKind> {
         let removed = self.streams.remove(number)?;
-        if let StreamKind::Topics(_) = &removed {
-            self.log.topics.remove_route(number);
-            self.local.topics.remove_route(number);
+        if !matches!(removed, StreamKind::Listener) {
+            self.log.topics.remove_route(number, &removed);
+            self.local.topics.remove_route(number, &removed);
         }
         Some(removed)
     }
@@ -318,6 +325,7 @@ impl SubscriptionState {
     ) {
         self.end_batch_before(None);
         self.log.stream = Stream::Headless { changes_owed };
+        (self.log.void_bulks, self.local.void_bulks) = (0, 0);
         self.forget_bulks();
         match local == Some(self.local.lineage) {
             true => self.with_log(true, |state| {
@@ -380,10 +388,18 @@ impl SubscriptionState {
         if requests.is_empty() { Taken::Done } else { Taken::Complete(requests) }
     }
 
-    /// The bulk stream of initial values with this number has been announced.
-    pub(super) fn is_announced(&self, bulk: u64) -> bool {
-        let log = if bulk & LOCAL == 0 { &self.log } else { &self.local };
-        log.announced.iter().any(|announced| announced.bulk == Some(bulk))
+    fn log_of_bulk(&self, bulk: u64) -> &LogEvents {
+        if bulk & LOCAL == 0 { &self.log } else { &self.local }
+    }
+
+    /// The bulk stream of initial values with this number has been announced, and no reset has followed.
+    fn is_announced(&self, bulk: u64) -> bool {
+        self.log_of_bulk(bulk).announced.iter().any(|announced| announced.bulk == Some(bulk))
+    }
+
+    /// The announcement of this bulk stream is still to come. Their numbers rise within a connection.
+    pub(super) fn is_early(&self, bulk: u64) -> bool {
+        bulk > self.log_of_bulk(bulk).void_bulks && !self.is_announced(bulk)
     }
 
     /// Takes a frame of this bulk stream of initial values, as of this position, after its head and its
@@ -415,7 +431,9 @@ impl SubscriptionState {
                     let set = Position { index: version, ordinal: 0 };
                     let position = if value.is_some() { set } else { as_of };
                     let topic = self.log.topics.describe(topic, specification, path);
-                    self.introduce(topic, version, position, value, headers);
+                    // Without retained values, the backlog is all that limits the memory of a large selection.
+                    let role = if self.retain_values { Role::Current } else { Role::Plain };
+                    self.introduce(topic, version, position, (value, headers), role);
                 }
                 Ok(Taken::Done)
             }
@@ -443,33 +461,33 @@ impl SubscriptionState {
         topic: Topic,
         version: Index,
         position: Position,
-        value: Option<Bytes>,
-        headers: Headers,
+        (value, headers): (Option<Bytes>, Headers),
+        role: Role,
     ) {
         let id = topic.id;
         let routes = self.log.topics.share_routes(self.streams.routes(&topic.path));
-        let value = value.map(Some);
+        // A retained value has its own allocation, which the events share, so that the frame's memory is not kept.
+        let own =
+            |bytes: Bytes| if self.retain_values { Bytes::copy_from_slice(&bytes) } else { bytes };
+        let value = value.map(own).map(Some);
         let topic = Arc::new(topic);
         // One command can set a topic more than once; an initial value is the last one.
         let version = Position { index: version, ordinal: u32::MAX };
         let mut known = Known { topic, version, position, value, headers, routes };
         for number in &*known.routes {
             if let Some(waiting) = self.streams.waiting(*number) {
-                known.introduce(waiting);
+                known.introduce(waiting, role);
             }
         }
-        known.value = match known.value.take() {
-            Some(Some(bytes)) if self.retain_values => Some(Some(Bytes::copy_from_slice(&bytes))),
-            _ => None,
-        };
+        known.value.take_if(|_| !self.retain_values);
         self.log.taken_too_slowly.remove(&id);
         self.log.topics.insert(known);
     }
 
-    /// Passes queued events to the local streams, as far as they have room.
-    pub(super) fn flush(&mut self) -> Flushed {
+    /// Passes the waiting events to the program. `now_ms` is the client's age.
+    pub(super) fn flush(&mut self, now_ms: u64) {
         self.end_batch_before(None);
-        self.streams.flush()
+        self.streams.flush(now_ms);
     }
 
     /// The session is over: every local stream ends after its queued events.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::event_queue::{CHUNK_EVENTS_MAX, WAITING_EVENTS_MAX};
+use super::event_queue::CHUNK_EVENTS_MAX;
 use super::*;
 use quorate_model::selector::Selector;
 use quorate_model::topic::path::TopicPath;
@@ -17,8 +17,12 @@ fn at(entry: u64) -> Position {
     Position { index: Index::new(entry, 0), ordinal: 0 }
 }
 
+fn starting(from: Option<Position>) -> SubscriptionState {
+    SubscriptionState::new(true, LINEAGE, from, Arc::new(Backlog::of_chunks(16)))
+}
+
 fn begun() -> SubscriptionState {
-    let mut deliveries = SubscriptionState::new(true, LINEAGE, None);
+    let mut deliveries = starting(None);
     deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(1) }).unwrap();
     deliveries
 }
@@ -71,18 +75,16 @@ fn event(deliveries: &mut SubscriptionState, entry: u64, event: Wire) -> Taken {
     deliveries.event(message).unwrap()
 }
 
-fn stream(deliveries: &mut SubscriptionState, selector: &str) -> (u64, mpsc::Receiver<Chunk>) {
-    let (sender, receiver) = mpsc::channel(100);
-    let sort = StreamKind::Topics(Arc::new(Selector::parse(selector).unwrap()));
-    (deliveries.subscribe(sort, sender), receiver)
+fn stream(deliveries: &mut SubscriptionState, selector: &str) -> (u64, Reader) {
+    deliveries.subscribe(&StreamKind::Topics(Arc::new(Selector::parse(selector).unwrap())))
 }
 
 /// The events that a stream has received, abbreviated.
-fn received(deliveries: &mut SubscriptionState, receiver: &mut mpsc::Receiver<Chunk>) -> String {
-    assert!(deliveries.flush().stalled.is_empty());
+fn received(deliveries: &mut SubscriptionState, receiver: &mut Reader) -> String {
+    deliveries.flush(0);
     let mut events = Vec::new();
-    while let Ok(chunk) = receiver.try_recv() {
-        let chunk: Vec<Event> = chunk.collect();
+    while receiver.try_refill().is_some() {
+        let chunk: Vec<Event> = receiver.chunk.by_ref().collect();
         assert!(chunk.len() <= CHUNK_EVENTS_MAX);
         events.extend(chunk);
     }
@@ -101,6 +103,7 @@ fn abbreviated(events: Vec<Event>) -> String {
         Event::Reset { .. } => "reset".to_owned(),
         Event::Moved { node, .. } => format!("moved to {node}"),
         Event::Current { .. } => "current".to_owned(),
+        Event::Lagged { skipped, .. } => format!("lagged {skipped}"),
         other => format!("{other:?}"),
     };
     events.into_iter().map(short).collect::<Vec<_>>().join(" ")
@@ -226,7 +229,7 @@ fn what_a_resume_has_not_introduced_yet_is_no_news() {
 
 #[test]
 fn a_reset_before_the_first_event_is_not_delivered() {
-    let mut deliveries = SubscriptionState::new(true, LINEAGE, None);
+    let mut deliveries = starting(None);
     let (_, mut all) = stream(&mut deliveries, "?.*//");
     deliveries.reconnected(&"n2".into(), false, None);
     deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(5) }).unwrap();
@@ -238,7 +241,7 @@ fn a_reset_before_the_first_event_is_not_delivered() {
 
 #[test]
 fn a_replay_is_resumed_as_one_until_its_end() {
-    let mut deliveries = SubscriptionState::new(true, LINEAGE, Some(at(2)));
+    let mut deliveries = starting(Some(at(2)));
     assert!(deliveries.is_replaying());
     deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(2) }).unwrap();
     event(&mut deliveries, 2, Wire::Initial { request: 1, bulk: 1 });
@@ -259,7 +262,7 @@ fn a_replay_is_over_with_the_first_event_after_it() {
         }
     };
     let resumed = |before: &[u64], after: &[u64]| {
-        let mut deliveries = SubscriptionState::new(true, LINEAGE, Some(at(2)));
+        let mut deliveries = starting(Some(at(2)));
         deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(2) }).unwrap();
         event(&mut deliveries, 2, Wire::Initial { request: 1, bulk: 1 });
         deliveries.bulk(1, at(9), item(2, 1, "a", "x")).unwrap();
@@ -357,7 +360,7 @@ fn a_reset_starts_over_even_at_lower_positions() {
 
 #[test]
 fn a_refused_start_is_the_first_event_of_every_stream() {
-    let mut deliveries = SubscriptionState::new(true, LINEAGE, Some(at(700)));
+    let mut deliveries = starting(Some(at(700)));
     deliveries.refuse_start(at(3), ResetReason::OtherLineage);
     // Not the position of another lineage under this one.
     assert_eq!(deliveries.resume_position(None), (LINEAGE, None));
@@ -378,7 +381,7 @@ fn progress_moves_the_resume_position() {
         assert_eq!(deliveries.event(progress.clone()), Ok(Taken::Done));
     }
     assert_eq!(deliveries.resume_position(None), (LINEAGE, Some(at(50))));
-    assert_eq!(SubscriptionState::new(true, LINEAGE, None).resume_position(None), (LINEAGE, None));
+    assert_eq!(starting(None).resume_position(None), (LINEAGE, None));
 }
 
 #[test]
@@ -444,7 +447,7 @@ fn a_topic_that_was_unsubscribed_for_slowness_returns_after_a_move() {
 
 #[test]
 fn broken_nodes_are_noticed() {
-    let mut fresh = SubscriptionState::new(true, LINEAGE, None);
+    let mut fresh = starting(None);
     let early = EventMessage::Event { position: at(1), last: true, event: Wire::Progress };
     assert_eq!(fresh.event(early), Err(Violation::NoHead));
     let mut deliveries = begun();
@@ -482,54 +485,110 @@ fn a_topic_and_its_initial_value_are_in_one_batch() {
     event(&mut deliveries, 1_000, Wire::Initial { request: 7, bulk: 1 });
     deliveries.bulk(1, at(1_000), item(999, 2, "b", "y")).unwrap();
     event(&mut deliveries, 1_001, value(1, "x"));
-    assert!(deliveries.flush().stalled.is_empty());
-    let sizes = [all.try_recv().unwrap().count(), all.try_recv().unwrap().count()];
-    assert_eq!(sizes, [CHUNK_EVENTS_MAX + 1, 1]);
+    deliveries.flush(0);
+    let sizes = [(); 2].map(|()| all.try_refill().map(|()| all.chunk.by_ref().count()));
+    assert_eq!(sizes, [Some(CHUNK_EVENTS_MAX + 1), Some(1)]);
+}
+
+/// Compacts all streams, as if the events that were flushed at time 0 had waited long.
+fn compact(deliveries: &mut SubscriptionState) {
+    deliveries.flush(0);
+    deliveries.streams.stalled(1).iter().for_each(|inbox| inbox.compact(1));
 }
 
 #[test]
-fn a_full_stream_holds_the_others_back_only_past_its_bound() {
-    let mut deliveries = begun();
-    let (sender, mut receiver) = mpsc::channel(1);
-    let everything = StreamKind::Topics(Arc::new(Selector::everything()));
-    deliveries.subscribe(everything, sender);
-    let (_, mut other) = stream(&mut deliveries, "?.*//");
-    event(&mut deliveries, 2, subscribed(1, "a"));
-    assert!(deliveries.flush().stalled.is_empty());
-    for entry in 3..3 + WAITING_EVENTS_MAX as u64 - 1 {
-        event(&mut deliveries, entry, value(1, "x"));
-        let flushed = deliveries.flush();
-        assert_eq!((flushed.stalled.len(), flushed.blocked), (1, false));
-        assert!(other.try_recv().is_ok());
-    }
-    event(&mut deliveries, 10_000, value(1, "x"));
-    assert!(deliveries.flush().blocked);
-    let mut count = 0;
-    while let Ok(batch) = receiver.try_recv() {
-        count += batch.count();
-        deliveries.flush();
-    }
-    assert_eq!(count, WAITING_EVENTS_MAX + 1);
-    assert!(deliveries.flush().stalled.is_empty());
-    // Values count by their bytes too.
-    let large = |entry| EventMessage::Event {
-        position: at(entry),
-        last: true,
-        event: Wire::Value(NewValue::plain(TopicId(1), Some(vec![0; 300 * 1024].into()))),
+fn the_backlog_counts_unread_events_but_no_current_or_surviving_values() {
+    let backlog = Arc::new(Backlog::of_chunks(1));
+    let mut deliveries = SubscriptionState::new(true, LINEAGE, None, Arc::clone(&backlog));
+    deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(1) }).unwrap();
+    let large: &'static str = "x".repeat(300 * 1024).leak();
+    let (number, mut reader) = stream(&mut deliveries, ">a");
+    let is_full = |deliveries: &mut SubscriptionState| {
+        deliveries.flush(0);
+        backlog.is_full()
     };
-    for entry in 20_000..20_004 {
-        deliveries.event(large(entry)).unwrap();
-        assert!(!deliveries.flush().blocked);
-        let _ = other.try_recv();
+    event(&mut deliveries, 2, Wire::Initial { request: 1, bulk: 1 });
+    deliveries.bulk(1, at(2), item(2, 1, "a", large)).unwrap();
+    deliveries.bulk(1, at(2), END).unwrap();
+    assert!(!is_full(&mut deliveries));
+    for entry in [3, 4] {
+        event(&mut deliveries, entry, value(1, large));
+        assert!(is_full(&mut deliveries));
+        compact(&mut deliveries);
+        assert!(!is_full(&mut deliveries));
     }
-    deliveries.event(large(20_004)).unwrap();
-    assert!(deliveries.flush().blocked);
-    assert_eq!(receiver.try_recv().unwrap().count(), 1);
+    event(&mut deliveries, 5, value(1, large));
+    assert!(is_full(&mut deliveries));
+    let read = received(&mut deliveries, &mut reader).replace(large, "");
+    assert_eq!((&*read, is_full(&mut deliveries)), ("+a a:@2 lagged 1 a=@4 a=@5", false));
+    // A closed stream can still be read, and holds nobody back.
+    event(&mut deliveries, 6, value(1, large));
+    assert!(is_full(&mut deliveries));
+    deliveries.unsubscribe(number);
+    assert!(!is_full(&mut deliveries));
+    assert_eq!(received(&mut deliveries, &mut reader).replace(large, ""), "a=@6");
+    assert!(!is_full(&mut deliveries));
+}
+
+#[test]
+fn a_compaction_keeps_transactions_messages_and_the_ends_of_batches() {
+    let (mut deliveries, mut batched) = Batched::start("?.*");
+    let with = |text, single, transient| {
+        let Wire::Value(new) = value(1, text) else { panic!() };
+        Wire::Value(NewValue { single, transient, ..new })
+    };
+    event(&mut deliveries, 5, value(1, "old"));
+    part(&mut deliveries, 6, 0, false, value(1, "t"));
+    part(&mut deliveries, 6, 1, true, value(2, "t"));
+    part(&mut deliveries, 7, 0, false, with("source", true, false));
+    let Wire::Value(copy) = value(3, "copy") else { panic!() };
+    part(&mut deliveries, 7, 1, true, Wire::Value(NewValue { single: true, ..copy }));
+    event(&mut deliveries, 8, with("message", false, true));
+    event(&mut deliveries, 8, Wire::Lagged { skipped: 10 });
+    event(&mut deliveries, 9, value(1, "new"));
+    event(&mut deliveries, 10, with("message", false, true));
+    compact(&mut deliveries);
+    assert_eq!(
+        batched.take(&mut deliveries),
+        "lagged 12 | a=t@6 b=t@6 | c=copy@7 | a=message@8 | a=new@9 | a=message@10"
+    );
+}
+
+#[test]
+fn a_compaction_drops_only_what_a_node_could_skip() {
+    let all = "+a a=1@3 a=2@4 a=3@5";
+    for (property, from, expected) in [
+        (("CONFLATION", "always"), None, "+a lagged 1 a=2@4 a=3@5"),
+        (("CONFLATION", "always"), Some(at(1)), all),
+        (("CONFLATION", "off"), None, all),
+        (("CONFLATION", "unsubscribe"), None, all),
+        (("DONT_RETAIN_VALUE", "true"), None, all),
+        (("TIME_SERIES", "true"), None, all),
+    ] {
+        let mut deliveries = starting(from);
+        deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(1) }).unwrap();
+        let (_, mut reader) = deliveries.subscribe(&StreamKind::Session);
+        let properties = [(property.0.to_owned(), property.1.to_owned())].into();
+        let specification = WireSpecification { properties, ..json() };
+        event(
+            &mut deliveries,
+            2,
+            Wire::Subscribed { topic: TopicId(1), specification, path: path("a") },
+        );
+        event(&mut deliveries, 3, value(1, "1"));
+        deliveries.flush(0);
+        // These arrive after the session's conflation was read.
+        event(&mut deliveries, 4, value(1, "2"));
+        event(&mut deliveries, 5, value(1, "3"));
+        deliveries.flush(1);
+        compact(&mut deliveries);
+        assert_eq!(received(&mut deliveries, &mut reader), expected, "{property:?} {from:?}");
+    }
 }
 
 /// A subscriber that reads batches.
 struct Batched {
-    receiver: mpsc::Receiver<Chunk>,
+    receiver: Reader,
     open: Vec<Event>,
 }
 
@@ -547,9 +606,10 @@ impl Batched {
 
     /// The complete batches, abbreviated.
     fn take(&mut self, deliveries: &mut SubscriptionState) -> String {
-        deliveries.flush();
+        deliveries.flush(0);
         let mut batches = Vec::new();
-        while let Ok(mut chunk) = self.receiver.try_recv() {
+        while self.receiver.try_refill().is_some() {
+            let chunk = &mut self.receiver.chunk;
             batches.extend(std::iter::from_fn(|| chunk.complete(&mut self.open)).map(abbreviated));
         }
         batches.join(" | ")
@@ -611,7 +671,7 @@ fn initial_values_are_one_batch_but_replayed_commands_are_not() {
     for (from, expected) in
         [(None, "+a a=x@2 a=y@3 current"), (Some(at(1)), "+a a=x@2 | a=y@3 | current")]
     {
-        let mut deliveries = SubscriptionState::new(true, LINEAGE, from);
+        let mut deliveries = starting(from);
         let (number, receiver) = stream(&mut deliveries, ">a");
         deliveries.await_current(number);
         deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(1) }).unwrap();
@@ -619,7 +679,7 @@ fn initial_values_are_one_batch_but_replayed_commands_are_not() {
         part(&mut deliveries, 2, 0, false, subscribed(1, "a"));
         part(&mut deliveries, 2, 1, true, value(1, "x"));
         event(&mut deliveries, 3, value(1, "y"));
-        deliveries.flush();
+        deliveries.flush(0);
         deliveries.bulk(1, at(3), END).unwrap();
         deliveries.mark_current(&[number], true, false);
         assert_eq!(Batched { receiver, open: Vec::new() }.take(&mut deliveries), expected);

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::event_queue::Waiting;
+use super::StreamKind;
+use super::event_queue::{Role, Waiting};
 use crate::deliveries::event::{Event, Topic};
 use quorate_model::id::{Index, Position, TopicId};
 use quorate_model::limits::VALUE_BYTES_MAX;
@@ -21,6 +22,8 @@ use quorate_runtime::entropy::HashMap;
 
 /// Limit of distinct property sets that are shared between topics; further ones are not shared.
 const SHARED_PROPERTIES_MAX: usize = 1_024;
+/// Searches of the whole table after which it gets an index by path. A client with few streams saves that memory.
+const SCANS_MAX: u32 = 8;
 
 /// One subscribed topic.
 #[derive(Debug)]
@@ -44,6 +47,8 @@ pub(super) struct KnownTopics {
     properties: BTreeSet<Arc<BTreeMap<String, String>>>,
     /// The routes that were looked up last; the next topic mostly has the same.
     routes: Option<Arc<[u64]>>,
+    scans: u32,
+    by_path: Option<BTreeSet<(TopicPath, TopicId)>>,
 }
 
 impl Known {
@@ -55,19 +60,22 @@ impl Known {
     }
 
     /// Queues the subscription for a local stream, and the value if there is one.
-    pub(super) fn introduce(&self, waiting: &mut Waiting) {
+    pub(super) fn introduce(&self, waiting: &mut Waiting, role: Role) {
         let position = self.position;
         let topic = || Arc::clone(&self.topic);
-        waiting.push(Event::Subscribed { position, topic: topic() });
+        waiting.push(Event::Subscribed { position, topic: topic() }, role);
         if let Some(value) = &self.value {
-            waiting.push(Event::Value {
-                position,
-                topic: topic(),
-                value: value.clone(),
-                initial: true,
-                headers: self.headers.clone(),
-                transient: false,
-            });
+            waiting.push(
+                Event::Value {
+                    position,
+                    topic: topic(),
+                    value: value.clone(),
+                    initial: true,
+                    headers: self.headers.clone(),
+                    transient: false,
+                },
+                role,
+            );
         }
     }
 }
@@ -82,11 +90,18 @@ impl KnownTopics {
     }
 
     pub(super) fn insert(&mut self, known: Known) {
+        if let Some(by_path) = &mut self.by_path {
+            by_path.insert((known.topic.path.clone(), known.topic.id));
+        }
         self.topics.insert(known.topic.id, Box::new(known));
     }
 
     pub(super) fn remove(&mut self, id: TopicId) -> Option<Box<Known>> {
-        self.topics.remove(&id)
+        let known = self.topics.remove(&id)?;
+        if let Some(by_path) = &mut self.by_path {
+            by_path.remove(&(known.topic.path.clone(), id));
+        }
+        Some(known)
     }
 
     pub(super) fn clear(&mut self) {
@@ -117,35 +132,52 @@ impl KnownTopics {
         }
     }
 
-    /// Adds a local stream to the routes of the topics that `matches` selects. Returns those topics in
-    /// path order.
+    /// Adds a local stream to the routes of the topics that it receives, and visits those topics in path order.
     pub(super) fn add_route(
         &mut self,
         number: u64,
-        matches: impl Fn(&TopicPath) -> bool,
-    ) -> Vec<&Known> {
-        let mut added: Vec<&mut Known> = self
-            .topics
-            .values_mut()
-            .map(Box::as_mut)
-            .filter(|known| matches(&known.topic.path))
-            .collect();
-        added.sort_by(|a, b| a.topic.path.cmp(&b.topic.path));
+        sort: &StreamKind,
+        mut visit: impl FnMut(&Known),
+    ) {
+        let mut found = self.received_by(sort);
+        found.sort_unstable();
+        found.dedup();
         let mut change = Change::default();
-        for known in &mut added {
-            change.apply(known, |routes| routes.push(number));
+        for (_, id) in found {
+            if let Some(known) = self.get_mut(id) {
+                change.apply(known, |routes| routes.push(number));
+                visit(known);
+            }
         }
-        added.into_iter().map(|known| &*known).collect()
     }
 
     /// Removes a local stream from all routes.
-    pub(super) fn remove_route(&mut self, number: u64) {
+    pub(super) fn remove_route(&mut self, number: u64, sort: &StreamKind) {
         let mut change = Change::default();
-        for known in self.topics.values_mut() {
-            if known.routes.contains(&number) {
+        for (_, id) in self.received_by(sort) {
+            if let Some(known) = self.get_mut(id) {
                 change.apply(known, |routes| routes.retain(|route| *route != number));
             }
         }
+    }
+
+    /// The topics of a stream in any order, possibly with repetitions.
+    fn received_by(&mut self, sort: &StreamKind) -> Vec<(TopicPath, TopicId)> {
+        let all = self.topics.values().map(|known| &known.topic);
+        let key = |topic: &Arc<Topic>| (topic.path.clone(), topic.id);
+        // The root is no path, so a stream that may match anywhere scans the table.
+        let branches = sort.branches().into_iter().map(|branch| TopicPath::parse(&branch).ok());
+        let branches = branches.collect::<Option<Vec<_>>>();
+        self.scans = self.scans.saturating_add(u32::from(branches.is_some()));
+        let Some(branches) = branches.filter(|_| self.scans > SCANS_MAX) else {
+            return all.filter(|topic| sort.receives(&topic.path)).map(key).collect();
+        };
+        let by_path = &*self.by_path.get_or_insert_with(|| all.map(key).collect());
+        let near = branches.iter().flat_map(|branch| {
+            let later = by_path.range((branch.clone(), TopicId(0))..);
+            later.take_while(|(path, _)| path.is_in_branch(branch))
+        });
+        near.filter(|(path, _)| sort.receives(path)).cloned().collect()
     }
 
     fn share_properties(
@@ -237,20 +269,30 @@ mod tests {
     }
 
     #[test]
-    fn routes_come_and_go_in_path_order() {
-        let mut topics = KnownTopics::default();
-        for number in 1..=3 {
-            known(&mut topics, number, &[]);
+    fn routes_come_and_go_in_path_order_with_and_without_the_index() {
+        let sort = |text| {
+            StreamKind::Topics(Arc::new(quorate_model::selector::Selector::parse(text).unwrap()))
+        };
+        for scans in [0, SCANS_MAX] {
+            let mut topics = KnownTopics { scans, ..KnownTopics::default() };
+            known(&mut topics, 4, &[]);
+            topics.add_route(5, &sort(">other"), |_| panic!("no topic matches"));
+            assert_eq!(topics.by_path.is_some(), scans > 0);
+            topics.remove(TopicId(4));
+            for number in 1..=3 {
+                known(&mut topics, number, &[]);
+            }
+            let third = topics.share_routes(&[]);
+            topics.get_mut(TopicId(3)).unwrap().routes = third;
+            let mut paths = Vec::new();
+            let set = sort("#>t/8////?t/[568]");
+            topics.add_route(7, &set, |known| paths.push(known.topic.path.to_string()));
+            assert_eq!(paths, ["t/6", "t/8"]);
+            let mut routes = |number| topics.get_mut(TopicId(number)).unwrap().routes.to_vec();
+            assert_eq!((routes(1), routes(2), routes(3)), (vec![1, 7], vec![1], vec![7]));
+            topics.remove_route(1, &sort("?t//"));
+            let mut routes = |number| topics.get_mut(TopicId(number)).unwrap().routes.to_vec();
+            assert_eq!((routes(1), routes(2), routes(3)), (vec![7], vec![], vec![7]));
         }
-        let third = topics.share_routes(&[]);
-        topics.get_mut(TopicId(3)).unwrap().routes = third;
-        let added = topics.add_route(7, |path| path.as_str() != "t/7");
-        let paths: Vec<&str> = added.iter().map(|known| known.topic.path.as_str()).collect();
-        assert_eq!(paths, ["t/6", "t/8"]);
-        let mut routes = |number| topics.get_mut(TopicId(number)).unwrap().routes.to_vec();
-        assert_eq!((routes(1), routes(2), routes(3)), (vec![1, 7], vec![1], vec![7]));
-        topics.remove_route(1);
-        let mut routes = |number| topics.get_mut(TopicId(number)).unwrap().routes.to_vec();
-        assert_eq!((routes(1), routes(2), routes(3)), (vec![7], vec![], vec![7]));
     }
 }

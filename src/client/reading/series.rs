@@ -91,9 +91,10 @@ impl Client {
         let events = events.iter().map(|(time, value)| (*time, value.to_wire())).collect();
         let command = ClientCommand::PrependEvents { path: path.as_str().to_owned(), events };
         let pending = self.command(&command, None).await?;
-        let answered = match self.shared().config.timeout {
-            Some(_) => self.answer_of(pending).await?,
-            None => pending.await?,
+        let config = &self.shared().config;
+        let answered = match config.renew_session || config.timeout.is_some() {
+            true => self.answer_of(pending).await?,
+            false => pending.await?,
         };
         match answered.detail {
             Detail::Event { sequence, .. } => Ok(sequence),

@@ -4,12 +4,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-
 use crate::error::SessionEnded;
 use crate::shared::Shared;
 use quorate_protocol::ErrorCode;
-use quorate_protocol::read::{Answer, Level, Query, Read};
+use quorate_protocol::read::{Answer, Query};
 
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Such sessions end early with their node. Released nodes have no separate code for that.
@@ -25,15 +23,8 @@ pub(crate) async fn confirm(shared: &Shared) -> Infallible {
     loop {
         let timeout = Duration::from_millis(shared.facts().limits.reconnect_timeout_ms);
         tokio::time::sleep((timeout / 4).max(PING_INTERVAL_MIN)).await;
-        let _place = shared.reads.acquire().await;
         let sent_ms = shared.clock.wall_ms();
-        let ping =
-            Read { level: Level::Local, at_least: None, deadline_ms: None, query: Query::Ping };
-        let (sender, reply) = oneshot::channel();
-        // A closed outbox drops the sender.
-        let _ = shared.outbox().read(ping, sender, shared.clock.now());
-        shared.to_send.notify_one();
-        if matches!(reply.await, Ok(Ok(reply)) if matches!(reply.answer, Answer::Pong)) {
+        if matches!(Box::pin(shared.ask_node(Query::Ping)).await, Some(Answer::Pong)) {
             shared.renewal().confirmed_ms = sent_ms;
         }
     }

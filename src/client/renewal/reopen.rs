@@ -60,6 +60,7 @@ pub(crate) async fn reopen(
         // Commands would go to the wrong log.
         return Err(reason);
     }
+    tracing::warn!(%reason, "a new session replaces the lost one, whose locks are lost");
     let restoration = adopt(shared, &link.welcome, &cause);
     Ok((link, restoration))
 }
@@ -158,9 +159,8 @@ impl Restoration {
     /// Closes each stream and handler that the new session refuses, so that the application does not wait for it.
     pub(crate) async fn close_refused(self, shared: &Shared) {
         for (registration, answer) in self.0 {
-            if !matches!(answer.await, Ok(Err(RequestError::Refused { .. }))) {
-                continue;
-            }
+            let Ok(Err(error @ RequestError::Refused { .. })) = answer.await else { continue };
+            tracing::warn!(%error, "the new session was refused a subscription, handler or will");
             if let Some(stream) = registration.select_for {
                 shared.unsubscribe(stream);
             } else if let ClientCommand::RegisterHandler { purpose, path, .. } =

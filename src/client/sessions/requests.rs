@@ -21,8 +21,6 @@ use quorate_protocol::read::{Answer, Query, Read};
 use quorate_protocol::topic::WireValue;
 use quorate_runtime::clock::milliseconds;
 
-/// The default time limit of a request.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest deadline that a node accepts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// The node's deadline is this much earlier than the client's, so that the node's reason arrives in
@@ -35,7 +33,7 @@ const SENT_TOGETHER: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RequestOptions {
     /// The timeout of the request, at most 5 minutes. `None` means the client's
-    /// [timeout](crate::ClientConfig::timeout()), or 10 s if it has none.
+    /// [timeout](crate::ClientConfig::timeout()).
     pub timeout: Option<Duration>,
     /// Whether requests are distributed round-robin among all sessions that handle the path. Otherwise, all requests
     /// from this session go to the same handler for as long as that handler is connected.
@@ -88,7 +86,7 @@ impl fmt::Debug for Responses {
 }
 
 impl Client {
-    /// Sends a request to the client that handles a path, on any node, and waits up to 10 s for the reply. A request is
+    /// Sends a request to the client that handles a path, on any node, and waits for the reply. A request is
     /// delivered at most once.
     ///
     /// ```no_run
@@ -190,7 +188,7 @@ impl Client {
         value: WireValue,
         options: RequestOptions,
     ) -> Result<Response, RequestError> {
-        let default = self.shared().config.timeout.unwrap_or(TIMEOUT).min(TIMEOUT_MAX);
+        let default = self.shared().config.patience.request.min(TIMEOUT_MAX);
         let mut now = self.shared().clock.now();
         let deadline = now + options.timeout.unwrap_or(default);
         // The node's last transient refusal, which proves that no handler has received the request.

@@ -165,6 +165,12 @@ async fn closing_interrupts_a_renewal() {
     assert_eq!(waiting, Err(RequestError::SessionEnded(SessionEnded::Closed.into())));
 }
 
+#[test]
+fn a_client_renews_its_session_and_limits_its_calls_by_default() {
+    let config = ClientConfig::new(["127.0.0.1:1"], TestCertificates::new().authority);
+    assert_eq!((config.renew_session, config.patience.request), (true, Duration::from_secs(30)));
+}
+
 #[tokio::test]
 async fn the_timeout_covers_the_wait_for_the_window() {
     let (_node, client, _served) = client_with(|config| ClientConfig {

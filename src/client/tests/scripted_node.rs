@@ -60,8 +60,10 @@ impl TestCertificates {
         Node::listen("n1", &ServerTls::for_peers(&self.identity, &self.authority).unwrap())
     }
 
+    /// Most scripts expect no second session.
     pub(super) fn config(&self, nodes: &[&Node]) -> ClientConfig {
         ClientConfig::new(nodes.iter().map(|node| node.address()), self.authority.clone())
+            .renew_session(false)
     }
 }
 

@@ -62,6 +62,9 @@ pub(super) fn configuration(
     let addresses = definition.addresses.iter().map(ToString::to_string);
     let mut config = ClientConfig::new(addresses, authority);
     config.name = format!("{}, link {}", config.name, definition.name);
+    // The link opens the next session itself, at its stored position.
+    config.renew_session = false;
+    config.patience.request = std::time::Duration::from_secs(10);
     config.retain_values = false;
     config.progress = true;
     config.continues = true;

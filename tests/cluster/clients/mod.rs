@@ -110,6 +110,7 @@ impl Gateways {
     ) -> Result<Client, ConnectFailed> {
         let address = |node: &&str| self.by_node[*node].local_address().to_string();
         let config = ClientConfig::new(nodes.iter().map(address), self.authority.clone())
+            .renew_session(false)
             .password("admin", "secret")
             // On a busy machine it would leave its node otherwise, which tests take for an effect of what they do.
             .patience(Patience {
@@ -276,7 +277,9 @@ async fn a_node_whose_state_is_replaced_knows_what_happened_to_its_sessions() {
         ..Patience::default()
     };
     let address = gateways.by_node[&paused].local_address().to_string();
-    let config = ClientConfig::new([address], gateways.authority.clone()).patience(patience);
+    let config = ClientConfig::new([address], gateways.authority.clone())
+        .renew_session(false)
+        .patience(patience);
     let (closed, kept) =
         tokio::join!(Client::connect(config.clone()), Client::connect(config.clone()));
     let (closed, kept) = (closed.unwrap(), kept.unwrap());

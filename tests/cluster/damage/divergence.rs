@@ -316,6 +316,7 @@ async fn sessions_leave_a_node_whose_state_is_found_wrong() {
         ..Patience::default()
     };
     let config = ClientConfig::new(addresses, gateways.authority.clone())
+        .renew_session(false)
         .password("admin", "secret")
         .patience(patience);
     // It may not connect to the first address if another answers sooner.

@@ -126,6 +126,7 @@ impl Line {
     /// The settings of a client with these addresses that stays on a slow line until the line breaks.
     pub(crate) fn config_with(&self, later: &[SocketAddr], authority: &Authority) -> ClientConfig {
         ClientConfig::new(self.addresses_with(later), authority.clone())
+            .renew_session(false)
             .password("admin", "secret")
             .patience(Patience { unanswered: PATIENCE, ..Patience::default() })
     }

@@ -22,6 +22,7 @@ async fn connect(
     let client = gateways.client_with(&nodes, |_| {
         let addresses = line.addresses_with(&[second]);
         ClientConfig::new(addresses, gateways.authority.clone())
+            .renew_session(false)
             .password("admin", "secret")
             .patience(Patience { request: PATIENCE, unanswered: PATIENCE, ..Patience::default() })
     });

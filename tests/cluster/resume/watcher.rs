@@ -161,6 +161,7 @@ impl Watcher {
             None => vec![in_order[0].to_string()],
         };
         let config = ClientConfig::new(addresses, gateways.authority.clone())
+            .renew_session(false)
             .password("admin", "secret")
             .patience(faithful());
         let mut config = config;

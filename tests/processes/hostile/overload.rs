@@ -210,6 +210,7 @@ async fn all(loads: &mut [Load], offer: Offer, time: Duration) -> Outcome {
 
 async fn good_client(target: &Target) -> Client {
     let config = ClientConfig::new([target.client.to_string()], target.authority())
+        .renew_session(false)
         .password("admin", target.password.clone());
     Client::connect(config).await.unwrap()
 }

@@ -63,6 +63,7 @@ impl Target {
 
     pub(crate) async fn good(&self) -> Client {
         let config = ClientConfig::new([self.client.to_string()], self.authority())
+            .renew_session(false)
             .password("admin", self.password.clone());
         Client::connect(config).await.unwrap()
     }

@@ -128,7 +128,10 @@ impl HostedCluster {
         let authority = Authority::load(&self.path("clients.pem")).unwrap();
         // Short of nothing: what takes long is to show in the figures, not as an error.
         let patience = Patience { connect: PATIENCE, request: PATIENCE, ..Patience::default() };
-        ClientConfig::new(order, authority).password("admin", "secret").patience(patience)
+        ClientConfig::new(order, authority)
+            .renew_session(false)
+            .password("admin", "secret")
+            .patience(patience)
     }
 
     /// A quorate command of a client.

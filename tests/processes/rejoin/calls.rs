@@ -128,7 +128,8 @@ async fn kill_some(cluster: &Cluster) {
 fn point_30_every_call_ends_in_time_while_nodes_are_killed_at_random() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path(), &[]);
-    let config = ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap();
+    let config =
+        ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap().renew_session(false);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let client = Client::connect(config.clone()).await.unwrap();

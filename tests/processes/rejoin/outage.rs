@@ -15,7 +15,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 fn a_session_outlives_an_outage_that_is_longer_than_its_reconnect_timeout() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(dir.path(), &["--no-restart"]);
-    let config = ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap();
+    let config =
+        ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap().renew_session(false);
     let reconnect = Duration::from_secs(2);
     let patience = Patience { reconnect, outage: PATIENCE, ..Patience::default() };
     let runtime = tokio::runtime::Runtime::new().unwrap();

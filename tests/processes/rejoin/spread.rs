@@ -107,7 +107,8 @@ fn a_client_that_reaches_no_other_node_is_served_and_stays() {
     let client = connect(&runtime, &cluster, 2);
     cluster.stop("n3");
     runtime.block_on(client.add_topic("counter", TopicType::Json)).unwrap();
-    let profile = ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap();
+    let profile =
+        ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap().renew_session(false);
     configure(&cluster, "n3", "[client]\n", &hidden);
     configure(&cluster, "n3", &profile.addresses[2], "127.0.0.1:0");
     let (states, moved) = (client.states(), client.statistics().reconnects);
@@ -128,7 +129,8 @@ fn configure(cluster: &Cluster, node: &str, from: &str, to: &str) {
 
 /// A client that is configured with the address of one node.
 fn connect(runtime: &Runtime, cluster: &Cluster, node: usize) -> Client {
-    let mut config = ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap();
+    let mut config =
+        ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap().renew_session(false);
     config.addresses = vec![config.addresses[node].clone()];
     // Hundreds of sessions move at once, which can take many seconds on a busy machine.
     (config.patience.connect, config.patience.request) = (PATIENCE, PATIENCE);

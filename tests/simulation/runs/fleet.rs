@@ -88,7 +88,9 @@ async fn examined_per_missed_value(mut world: World, selector: Selector) -> u64 
     let victim = (leader + 1) % 3;
     let config_at = |world: &World, node: usize| {
         let address = world.listen_addresses().swap_remove(node);
-        ClientConfig::new([address], authority()).password("admin", ADMIN_PASSWORD)
+        ClientConfig::new([address], authority())
+            .renew_session(false)
+            .password("admin", ADMIN_PASSWORD)
     };
     let (is_ready, killed) = (Arc::new(AtomicU64::new(0)), Arc::new(Notify::new()));
     let publishing = backend(config_at(&world, leader), Arc::clone(&is_ready), Arc::clone(&killed));

@@ -278,7 +278,9 @@ async fn live(mut world: World, planted: Planted, extras: Extras) -> World {
 
 /// Settings of a client. Only sessions of a principal may write.
 fn client_of(world: &World) -> ClientConfig {
-    ClientConfig::new(world.listen_addresses(), authority()).password("admin", ADMIN_PASSWORD)
+    ClientConfig::new(world.listen_addresses(), authority())
+        .renew_session(false)
+        .password("admin", ADMIN_PASSWORD)
 }
 
 fn report(world: &World) -> Report {

@@ -106,6 +106,7 @@ impl Device {
         let patience = Patience {
             silence: seconds(2, SILENCE_S_MAX),
             reconnect: seconds(0, RECONNECT_S_MAX),
+            request: Duration::from_secs(10),
             ..Patience::default()
         };
         let (announced, is_announced) = watch::channel(false);

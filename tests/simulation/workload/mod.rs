@@ -188,7 +188,8 @@ impl Workload {
         self.working.fetch_add(1, Ordering::Relaxed);
         while self.is_busy() {
             let reconnect = Duration::from_secs(dice.within(3, 60));
-            let patience = Patience { reconnect, ..Patience::default() };
+            let patience =
+                Patience { reconnect, request: Duration::from_secs(10), ..Patience::default() };
             let config = config.clone().patience(patience);
             let Ok(client) = Client::connect(config).await else {
                 tokio::time::sleep(CONNECT_PAUSE).await;

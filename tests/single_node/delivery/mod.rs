@@ -1,6 +1,7 @@
-//! How values reach a subscriber: its delivery settings, deltas, heartbeats and transactions.
+//! How values reach a subscriber: its delivery settings, deltas, heartbeats, transactions and unread streams.
 
 mod deltas;
 mod heartbeats;
 mod settings;
 mod transactions;
+pub(crate) mod unread_streams;

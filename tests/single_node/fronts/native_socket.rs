@@ -45,6 +45,13 @@ async fn next_value(events: &mut EventStream) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unread_stream_blocks_no_reply_fetch_or_lock() {
+    let node = Node::start().await;
+    let (_gateway, address) = serve_web(&node, None).await;
+    crate::delivery::unread_streams::fill_a_client(&node, format!("ws://{address}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_writes_follows_and_fetches_large_values_with_and_without_tls() {
     let node = Node::start().await;
     let identity = node.node_identity();

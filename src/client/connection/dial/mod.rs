@@ -17,7 +17,7 @@ use quorate_model::node::address::WebAddress;
 use quorate_protocol::conversation::Conversation;
 use quorate_protocol::handshake::{
     CALLS, CONTINUES, DELTAS, HEADERS, Hello, IDLE_HEARTBEATS, LATER_VALUES, LOCAL_LOGS, Refused,
-    Resume, WHOLE_COMMANDS, Welcome,
+    Resume, SINGLE_MARKS, WHOLE_COMMANDS, Welcome,
 };
 use quorate_protocol::read::ReadReply;
 use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
@@ -349,7 +349,14 @@ fn hello(config: &ClientConfig, resume: Option<Resume>) -> Hello {
         beat_ms: u32::try_from(config.patience.heartbeat.as_millis()).unwrap_or(u32::MAX),
         from: config.from,
         features: Some(
-            HEADERS | LOCAL_LOGS | CALLS | LATER_VALUES | IDLE_HEARTBEATS | deltas | start,
+            HEADERS
+                | LOCAL_LOGS
+                | CALLS
+                | LATER_VALUES
+                | IDLE_HEARTBEATS
+                | SINGLE_MARKS
+                | deltas
+                | start,
         ),
     }
 }

@@ -126,7 +126,7 @@ async fn main() -> Result<()> {
     let first_path = paths.first().context(USAGE)?;
     let (tokens, value) = (read_to_string(tokens)?, read_to_string(value)?);
     let bytes_per_s = bytes_per_s.parse()?;
-    let mut config = ClientConfig::from_profile(profile)?;
+    let mut config = ClientConfig::from_profile(profile)?.renew_session(false);
     config.retain_values = false;
     // An impatient client would move to another node, and so escape its relay and the measurement.
     config.patience = Patience {

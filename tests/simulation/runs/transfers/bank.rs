@@ -79,8 +79,11 @@ impl Bank {
     async fn connect(&self, until: Phase, dice: &mut Dice) -> Option<Client> {
         while *self.phase.borrow() < until {
             let reconnect = Duration::from_secs(dice.within(3, 60));
-            let config =
-                self.config.clone().patience(Patience { reconnect, ..Patience::default() });
+            let config = self.config.clone().patience(Patience {
+                reconnect,
+                request: Duration::from_secs(10),
+                ..Patience::default()
+            });
             match Client::connect(config).await {
                 Ok(client) => return Some(client),
                 Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
