@@ -9,6 +9,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import quorate.Client;
@@ -52,6 +53,34 @@ class InterruptionsTest extends ClusterCase {
                     .join();
         }
         until(() -> client.sessions().own().join().properties().containsKey("Renewed"));
+    }
+
+    @Test
+    void loginsWaitForAHandlerThatIsAway() throws Exception {
+        rules("set authentication handlers [\"system\" \"away\"]");
+        opened.add(() -> rules("set authentication handlers []"));
+        Client server = open(admin());
+        var handler = server.handleAuthentication(
+                        "away", login -> Verdict.allowAs("ann", "ADMINISTRATOR").validFor(Duration.ofSeconds(8)))
+                .join();
+        var tokens = new AtomicInteger();
+        var states = new LinkedBlockingQueue<SessionState>();
+        Client expiring =
+                open(admin().token(() -> "token" + tokens.incrementAndGet()).onStateChange(states::add));
+        handler.close();
+        until(() -> states.contains(SessionState.EXPIRED));
+        assertTrue(tokens.get() > 2);
+        var connecting = admin().token("first").connectAsync();
+        Client changing = open(admin());
+        var change = CompletableFuture.runAsync(() -> changing.reauthenticate(() -> "other"));
+        Thread.sleep(1_000);
+        server.handleAuthentication("away", login -> Verdict.allowAs("ann", "ADMINISTRATOR"))
+                .join();
+        opened.add(connecting.join());
+        change.join();
+        for (Client client : List.of(expiring, connecting.join(), changing)) {
+            assertEquals("ann", client.sessions().own().join().principal());
+        }
     }
 
     @Test

@@ -96,13 +96,13 @@ public final class Subscriptions {
             }
             all.add(subscription);
             begin.run();
-            subscription.inbox.ended.whenComplete(
-                    (closed, error) -> session.threads().onLoop(() -> close(subscription)));
             settle();
             if (session.events.isHeldBack()) {
                 session.readLines();
             }
         });
+        subscription.inbox.ended.whenComplete(
+                (closed, error) -> session.threads().onLoop(() -> close(subscription)));
     }
 
     boolean isAwaitedByListener() {
@@ -341,7 +341,7 @@ public final class Subscriptions {
                 unsent.add(subscription);
             }
             if (code == Failures.TOO_MANY) {
-                String remedy = "; use a wider selector, a selector set, or a second client";
+                String remedy = "; a selector set counts as one, and a second client has its own limit";
                 fail(subscription, QuorateException.of(code, error.getMessage() + remedy, false, 0, null));
             } else if (code != Failures.STALE_ROLES) {
                 fail(subscription, error);
