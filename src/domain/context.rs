@@ -25,6 +25,8 @@ pub(super) struct Context {
     /// The limit of the state before the command's entry; none before a voter has reported its capacity.
     pub(super) state_limit: Option<StateLimit>,
     pub(super) work: Work,
+    /// Whether a value that fits the type of its topic is converted. A local log takes this rule from the cluster.
+    pub(super) converts: bool,
 }
 
 impl Context {

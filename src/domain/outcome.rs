@@ -69,7 +69,7 @@ pub enum Outcome {
     },
     /// Nothing was changed, for this reason.
     Rejected(Rejection),
-    /// A transaction changed nothing, because one of its steps failed.
+    /// A transaction or a patch changed nothing, because one of its steps or operations failed.
     StepRejected {
         /// The number of the step, counted from 1.
         step: u16,
@@ -389,6 +389,12 @@ rejections! {
     /// The keys of the last minutes take all the room for keys.
     #[error("there are too many recent idempotency keys")]
     TooManyKeys = 328,
+    /// The text is no JSON patch.
+    #[error("the JSON patch is invalid")]
+    InvalidPatch = 329,
+    /// The topic has no value, or its value lacks a part that an operation of the patch needs.
+    #[error("the JSON patch cannot be applied to the value")]
+    PatchFailed = 330,
     /// The caller may not do this.
     #[error("permission denied")]
     PermissionDenied = 401,

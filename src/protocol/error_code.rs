@@ -265,6 +265,12 @@ error_codes! {
     /// The keys of the last ten minutes take all the room for keys.
     #[remedy = "Wait until older keys have expired, combine writes into transactions, or give the nodes more memory."]
     TooManyKeys = 328, "there are too many recent idempotency keys";
+    /// The text is no JSON patch.
+    #[remedy = "Correct the operation that the error message names. See [patches](docs/guides/topics.md#partial-updates-with-json-patch)."]
+    InvalidPatch = 329, "the JSON patch is invalid";
+    /// The topic has no value, or its value lacks a part that an operation of the patch needs.
+    #[remedy = "Nothing was changed. Read the value, and compare it with the operation that the error message names."]
+    PatchFailed = 330, "the JSON patch cannot be applied to the value";
 
     // 4xx: security.
     /// The caller may not do this.

@@ -39,6 +39,18 @@ pub struct WireSpecification {
     pub properties: BTreeMap<String, String>,
 }
 
+/// Asks a write to add its topic if that is missing, with the type of the value. An existing topic keeps its type and its
+/// properties.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Deserialize))]
+#[cbor(map)]
+pub struct WireAddition {
+    /// The properties of a new topic by name, at most [`SPECIFICATION_PROPERTIES_MAX`].
+    #[cbor(n(0), default, decode_with = "cbor::texts::<_, SPECIFICATION_PROPERTIES_MAX>")]
+    #[cfg_attr(feature = "server", serde(default))]
+    pub properties: BTreeMap<String, String>,
+}
+
 /// A value and its type.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]

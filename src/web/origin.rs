@@ -19,7 +19,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::NodeAddress;
 
 /// What pages of other origins may send, and may read of the answers.
-const METHODS: &str = "GET, PUT, POST, DELETE";
+const METHODS: &str = "GET, PUT, PATCH, POST, DELETE";
 const REQUEST_HEADERS: &str = "Authorization, Content-Type, Content-Encoding, Accept, If-Match, If-None-Match, Last-Event-ID, Idempotency-Key";
 const ANSWER_HEADERS: &str =
     "ETag, Link, Retry-After, Quorate-Type, Quorate-Index, Idempotent-Replayed";

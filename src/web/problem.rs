@@ -137,6 +137,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::ReferenceTopic
         | ErrorCode::RemoteTopic
         | ErrorCode::StaleReceipt
+        | ErrorCode::PatchFailed
         | ErrorCode::FeatureLevel => StatusCode::CONFLICT,
         ErrorCode::UnsatisfiedConstraint => StatusCode::PRECONDITION_FAILED,
         ErrorCode::ValueTooLarge | ErrorCode::FrameTooLong => StatusCode::PAYLOAD_TOO_LARGE,

@@ -208,6 +208,7 @@ async fn what_cannot_be_a_path_a_value_or_a_selector_is_refused_by_name_and_soon
     good.add_topic(&path("json"), &plain).await.unwrap();
     good.add_topic(&path("good"), &Specification::plain(TopicType::Int64)).await.unwrap();
     let set = |bytes: &[u8]| ClientCommand::SetTopic {
+        add: None,
         path: "json".to_owned(),
         specification: None,
         constraint: Vec::new(),
@@ -223,6 +224,7 @@ async fn what_cannot_be_a_path_a_value_or_a_selector_is_refused_by_name_and_soon
         select: true,
     };
     let too_deep = ClientCommand::SetTopic {
+        add: None,
         path: "json".to_owned(),
         specification: None,
         constraint: vec![ConstraintNode::And { count: 60 }; 64],

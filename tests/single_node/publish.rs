@@ -43,9 +43,9 @@ async fn refused_commands_use_their_numbers_and_the_session_goes_on() {
     let target = Target::Path(path("a"));
     let bad = client.update(&target, Value::Json(b"{")).await.unwrap();
     assert_eq!(code(soon(bad).await.unwrap_err()), ErrorCode::IncompatibleValue);
-    let other_type = client.set(&path("a"), Value::Int64(4)).await.unwrap_err();
+    let other_type = client.set(&path("a"), Value::Binary(b"4")).await.unwrap_err();
     assert_eq!(code(other_type), ErrorCode::IncompatibleValue);
-    let missing = client.set(&path("nowhere"), Value::Int64(4)).await.unwrap_err();
+    let missing = client.set_existing(&path("nowhere"), Value::Int64(4)).await.unwrap_err();
     assert_eq!(code(missing), ErrorCode::NoSuchTopic);
     let string = Specification::plain(TopicType::String);
     let mismatch = client.add_topic(&path("a"), &string).await.unwrap_err();
@@ -176,7 +176,7 @@ async fn patches_of_several_clients_are_all_kept() {
         { "op": "test", "path": "/all/0", "value": "x" },
     ]);
     let failed = soon(clients[0].patch_json("a", &patch)).await.unwrap_err();
-    assert!(failed.to_string().contains("operation '/1'"), "{failed}");
+    assert!(failed.to_string().contains(r#"operation 2 (test "/all/0")"#), "{failed}");
     let after: serde_json::Value = soon(clients[0].get_json("a")).await.unwrap().unwrap();
     assert_eq!(after, value);
 }

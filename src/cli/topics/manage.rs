@@ -19,6 +19,7 @@ use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::{Specification, TopicType, print_owner};
 use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_domain::topic::value;
+use quorate_domain::views::JsonPatch;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{exported_value, json_headers, printed_type, value_in_line};
@@ -314,7 +315,7 @@ async fn set_value(
             if let Some(specification) = specification {
                 client.add_topic(path, specification).await?;
             }
-            client.set_with(path, value, options).await
+            client.set_existing_with(path, value, options).await
         }
     };
     let answered = watched(client, setting).await;
@@ -374,20 +375,43 @@ pub(super) async fn patch(
     patch: PatchTopic,
 ) -> anyhow::Result<ExitCode> {
     let path = parse_path(&patch.path)?;
-    let operations: Value = serde_json::from_str(&patch.patch).map_err(|error| {
-        let example = r#"[{"op":"replace","path":"/bid","value":5}]"#;
-        Failure::usage(format!("the patch is not valid JSON: {error}; write it as in '{example}'"))
-    })?;
+    let operations = JsonPatch::parse(patch.patch.as_bytes())
+        .map_err(|mistake| Failure::usage(format!("the patch is invalid: {mistake}")))?;
     let patching = async |client: &Client| {
-        match watched(client, client.patch_json(&path, &operations)).await {
-            // It names the topic.
-            Err(RequestError::Json(error)) => Err(error.into()),
-            patched => patched.with_context(|| format!("cannot patch {path}")),
+        let answered = watched(client, client.patch(&path, &patch.patch, &[])).await;
+        match answered.as_ref().err().and_then(RequestError::code) {
+            Some(ErrorCode::Undecodable | ErrorCode::FeatureLevel) => {
+                patch_here(client, &path, &operations).await
+            }
+            _ => Ok(answered?),
         }
+        .with_context(|| format!("cannot patch {path}"))
     };
     let answered = profile.in_session(patching).await?;
     print_answer(&path, &answered, "set", patch.json);
     Ok(ExitCode::DONE)
+}
+
+/// Reads, patches and replaces a value, because a cluster below feature level 9 has no command for that.
+async fn patch_here(
+    client: &Client,
+    path: &TopicPath,
+    patch: &JsonPatch,
+) -> anyhow::Result<Answered> {
+    let topic = find(client, path).await?.context("there is no such topic that you may read")?;
+    let topic_type = known_type(&topic)?;
+    anyhow::ensure!(topic_type == TopicType::Json, "its type is {topic_type}, not json");
+    let patched = patch
+        .apply(topic.value.as_deref())
+        .map_err(|failure| anyhow::anyhow!(patch.explain(failure).unwrap_or_default()))?;
+    let constraint = &[ConstraintNode::Version { version: topic.version.unwrap_or_default() }];
+    let value = quorate_client::Value::Json(&patched);
+    let set = SetTopic { path, specification: None, constraint, value };
+    watched(client, client.set_topic(set)).await.map_err(|error| match error.code() {
+        Some(ErrorCode::UnsatisfiedConstraint) => anyhow::Error::from(error)
+            .context("another client changed the value meanwhile; repeat the command"),
+        _ => error.into(),
+    })
 }
 
 /// The lock under which `quorate locks run` started this command.

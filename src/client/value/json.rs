@@ -49,8 +49,7 @@ pub struct JsonValue<T> {
 }
 
 impl Client {
-    /// Sets an existing topic of type `json` to `value` and waits for the outcome. To add the topic first, call
-    /// `client.add_topic(path, TopicType::Json)`.
+    /// Like [`set`](Self::set), but serializes `value`. A missing topic is added with the type `json`.
     ///
     /// ```no_run
     /// # mod quorate { pub(crate) use quorate_client as client; }
@@ -78,6 +77,28 @@ impl Client {
         let path = arguments::path(path)?;
         let json = serde_json::to_vec(value).map_err(|error| error_at(&path, &error))?;
         self.set(&path, Value::Json(&json)).await
+    }
+
+    /// Like [`patch`](Self::patch), but takes the operations as a JSON value, and has no constraint.
+    ///
+    /// ```no_run
+    /// # mod quorate { pub(crate) use quorate_client as client; }
+    /// # use quorate::client::{Client, RequestError};
+    /// # async fn example(client: Client) -> Result<(), RequestError> {
+    /// let patch = serde_json::json!([{ "op": "replace", "path": "/bid", "value": 1943.5 }]);
+    /// client.patch_json("prices/gold", &patch).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`patch`](Self::patch).
+    pub async fn patch_json(
+        &self,
+        path: impl TryInto<TopicPath, Error: Into<RequestError>>,
+        patch: &serde_json::Value,
+    ) -> Result<Answered, RequestError> {
+        self.patch(path, &patch.to_string(), &[]).await
     }
 
     /// Reads the current value of a topic and deserializes it as `T`. Returns `None` if the topic does not exist or has

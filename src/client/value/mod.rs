@@ -3,8 +3,6 @@
 pub(crate) mod arguments;
 #[cfg(feature = "json")]
 pub(crate) mod json;
-#[cfg(feature = "json")]
-mod json_patch;
 
 use bytes::Bytes;
 

@@ -2,6 +2,7 @@
 
 mod message;
 pub(crate) mod once;
+mod patch;
 mod placement;
 pub(crate) mod publisher;
 pub(crate) mod transaction;
@@ -49,13 +50,21 @@ pub struct AddedTopic {
 pub struct SetTopic<'a> {
     /// The path of the topic to set.
     pub path: &'a TopicPath,
-    /// The specification that is used to add the topic if it does not exist.
+    /// The specification with which a missing topic is added, and which an existing topic must have. With `None`, a missing
+    /// topic is refused.
     pub specification: Option<&'a Specification>,
     /// A condition that must be satisfied when the update is applied, as a list of nodes in prefix order. An empty list
     /// is always satisfied.
     pub constraint: &'a [ConstraintNode],
     /// The new value.
     pub value: Value<'a>,
+}
+
+/// What an update by path does if there is no topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfMissing {
+    Add,
+    Refuse,
 }
 
 impl Client {
@@ -109,7 +118,7 @@ impl Client {
     }
 
     /// Sends an update without waiting for its acknowledgement. The call waits only while too many commands are in
-    /// flight. A client's updates are applied in the order of these calls.
+    /// flight. A client's updates are applied in the order of these calls. Unlike [`set`](Self::set), it never adds a topic.
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the value is too large or the session has ended. Await the [`Pending`] to learn
@@ -129,26 +138,36 @@ impl Client {
         value: Value<'_>,
         options: UpdateOptions,
     ) -> Result<Pending, RequestError> {
+        self.send_update(target, IfMissing::Refuse, value, options).await
+    }
+
+    async fn send_update(
+        &self,
+        target: &Target,
+        if_missing: IfMissing,
+        value: Value<'_>,
+        options: UpdateOptions,
+    ) -> Result<Pending, RequestError> {
         let weight = self.admit_value(&value)?;
         let waited = self.shared().place(weight).await?;
         let (sender, answer) = oneshot::channel();
-        let request = self.write_update(target, &value, &options, weight, Waiter::One(sender))?;
+        let request =
+            self.write_update(target, if_missing, &value, &options, weight, Waiter::One(sender))?;
         Ok(Pending { request, waited, answer })
     }
 
-    /// Sets the value of an existing topic and waits for the acknowledgement. The timeout is
-    /// [`Patience::request`](crate::Patience::request).
+    /// Sets a topic's value and waits for the acknowledgement. A missing topic is added with the type of the value. An
+    /// existing topic keeps its type, to which the node converts a number or a string that fits it.
     ///
     /// # Errors
-    /// Returns a [`RequestError`] if the request fails. The code is 301 (`NoSuchTopic`) if the topic does not exist,
-    /// and 305 (`IncompatibleValue`) if the value does not match the topic's type.
+    /// Returns a [`RequestError`] if the request fails. The code is 305 (`IncompatibleValue`) if the value does not fit the
+    /// topic's type, and 301 (`NoSuchTopic`) if the topic is missing and the session may not add it.
     pub async fn set(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
         value: impl Into<Value<'_>>,
     ) -> Result<Answered, RequestError> {
-        let pending = self.update(&Target::Path(arguments::path(path)?), value.into()).await?;
-        self.answer_of(pending).await
+        self.set_with(path, value, UpdateOptions::default()).await
     }
 
     /// Like [`set`](Self::set), but with options.
@@ -156,6 +175,33 @@ impl Client {
     /// # Errors
     /// Returns the same errors as [`set`](Self::set).
     pub async fn set_with(
+        &self,
+        path: impl TryInto<TopicPath, Error: Into<RequestError>>,
+        value: impl Into<Value<'_>>,
+        options: UpdateOptions,
+    ) -> Result<Answered, RequestError> {
+        let target = Target::Path(arguments::path(path)?);
+        let pending = self.send_update(&target, IfMissing::Add, value.into(), options).await?;
+        self.answer_of(pending).await
+    }
+
+    /// Like [`set`](Self::set), but never adds a topic.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`set`](Self::set). The code is 301 (`NoSuchTopic`) whenever the topic is missing.
+    pub async fn set_existing(
+        &self,
+        path: impl TryInto<TopicPath, Error: Into<RequestError>>,
+        value: impl Into<Value<'_>>,
+    ) -> Result<Answered, RequestError> {
+        self.set_existing_with(path, value, UpdateOptions::default()).await
+    }
+
+    /// Like [`set_existing`](Self::set_existing), but with options.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`set_existing`](Self::set_existing).
+    pub async fn set_existing_with(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
         value: impl Into<Value<'_>>,
@@ -192,6 +238,7 @@ impl Client {
             specification: set.specification.map(wire),
             constraint: set.constraint.to_vec(),
             value: set.value.to_wire(),
+            add: None,
         })
     }
 
@@ -357,6 +404,7 @@ impl Client {
     pub(crate) fn write_update(
         &self,
         target: &Target,
+        if_missing: IfMissing,
         value: &Value<'_>,
         options: &UpdateOptions,
         weight: u32,
@@ -370,10 +418,14 @@ impl Client {
             let write = |buffer: &mut BytesMut, request| {
                 put_frame(buffer, kind::UPDATE, |body| {
                     body.put_u64_le(request);
+                    let start = body.len();
                     value.with_bytes(|bytes| {
                         let value_type = value.value_type() as u8;
                         record::put_record_with(body, target, value_type, options, bytes);
                     });
+                    if if_missing == IfMissing::Add {
+                        record::add_if_missing(body.get_mut(start..).unwrap_or_default());
+                    }
                 });
             };
             match is_local {

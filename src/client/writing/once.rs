@@ -11,6 +11,7 @@ use crate::value::{Value, arguments};
 use quorate_model::topic::headers::Headers;
 use quorate_model::topic::path::TopicPath;
 use quorate_protocol::command::ClientCommand;
+use quorate_protocol::topic::ConstraintNode;
 
 /// One write with an idempotency key, from [`Client::once`].
 #[derive(Debug)]
@@ -35,6 +36,19 @@ impl Once<'_> {
     /// Returns a [`RequestError`] if the request fails.
     pub async fn set_topic(self, set: SetTopic<'_>) -> Result<Answered, RequestError> {
         self.send(self.client.set_command(&set)?).await
+    }
+
+    /// Like [`Client::patch`].
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails.
+    pub async fn patch(
+        self,
+        path: impl TryInto<TopicPath, Error: Into<RequestError>>,
+        patch: &str,
+        constraint: &[ConstraintNode],
+    ) -> Result<Answered, RequestError> {
+        self.send(self.client.patch_command(&arguments::path(path)?, patch, constraint)?).await
     }
 
     /// Like [`Client::publish`].

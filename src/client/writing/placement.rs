@@ -10,6 +10,7 @@ pub(super) fn belongs_locally(command: &ClientCommand, replicated: &ReplicatedTo
         ClientCommand::AddTopic { path, .. }
         | ClientCommand::OpenTopic { path }
         | ClientCommand::SetTopic { path, .. }
+        | ClientCommand::PatchTopic { path, .. }
         | ClientCommand::OpenStream { path, .. } => {
             !replicated.is_all()
                 && TopicPath::parse(path).is_ok_and(|path| !replicated.contains(&path))

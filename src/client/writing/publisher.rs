@@ -118,7 +118,7 @@ impl Publisher {
         tag: u64,
     ) -> Result<u64, RequestError> {
         let waiter = Waiter::Collector(Arc::clone(&self.collector), tag);
-        self.client.write_update(target, value, options, weight, waiter)
+        self.client.write_update(target, super::IfMissing::Refuse, value, options, weight, waiter)
     }
 
     /// Sends an update like [`send`](Self::send), but never waits.

@@ -11,7 +11,7 @@ use quorate_model::topic::headers::Headers;
 use quorate_model::topic::specification::Specification;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
-use quorate_protocol::topic::{ConstraintNode, WireSpecification};
+use quorate_protocol::topic::{ConstraintNode, WireAddition, WireSpecification};
 use quorate_protocol::transaction::{WireAction, WireStep};
 
 /// Up to 256 steps that [`Client::transact`] applies completely or not at all. Each path may occur only once.
@@ -62,8 +62,8 @@ impl Step {
     /// [`without_adding`](Self::without_adding).
     pub fn set<'a>(path: impl ToString, value: impl Into<Value<'a>>) -> Self {
         let value = value.into().to_wire();
-        let plain = WireSpecification { topic_type: value.value_type, properties: [].into() };
-        Self::new(path.to_string(), WireAction::Set { specification: Some(plain), value })
+        let add = Some(WireAddition::default());
+        Self::new(path.to_string(), WireAction::Set { specification: None, value, add })
     }
 
     /// Removes one topic, but not the topics below it. It is not an error if the topic does not exist.
@@ -103,8 +103,8 @@ impl Step {
     }
 
     fn adding(mut self, added: Option<WireSpecification>) -> Self {
-        if let WireAction::Set { specification, .. } = &mut self.0.action {
-            *specification = added;
+        if let WireAction::Set { specification, add, .. } = &mut self.0.action {
+            (*specification, *add) = (added, None);
         }
         self
     }
@@ -120,7 +120,7 @@ impl Step {
         self.when(&[ConstraintNode::NoTopic])
     }
 
-    /// Requires that the topic has this value and its type. White space between the tokens of JSON is ignored.
+    /// Requires that the topic has this value, in its own type. White space between the tokens of JSON is ignored.
     pub fn if_value<'a>(self, value: impl Into<Value<'a>>) -> Self {
         self.when(&[ConstraintNode::has_value(value.into().to_wire())])
     }

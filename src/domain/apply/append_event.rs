@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::publish::{
-    Appending, append, check_is_written, check_value, check_writer, least_time_ms,
-};
+use super::publish::{Appending, append, check_is_written, check_writer, fitted, least_time_ms};
 use crate::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::{self, Choices};
@@ -90,7 +88,7 @@ impl AppendEvent {
     ) -> Decision {
         let topic = time_series(topics, &self.path)?;
         check_writer(sessions.locks(), &self.path, context.origin.session, None)?;
-        check_value(&topic.info().specification, &self.value)?;
+        let value = fitted(&topic.info().specification, &self.value, context)?;
         if self.timestamp_ms.is_some_and(|time_ms| time_ms < least_time_ms(topic, context)) {
             return Err(Rejection::EventTooEarly);
         }
@@ -102,7 +100,7 @@ impl AppendEvent {
             through_stream: false,
         };
         let id = topic.info().id;
-        append(topics, context, effects, id, &self.value, &appending)
+        append(topics, context, effects, id, &value, &appending)
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::append_event::time_series;
-use super::publish::{Appending, append, check_value, check_writer};
+use super::publish::{Appending, append, check_writer, fitted};
 use crate::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::{self, Choices};
@@ -95,7 +95,7 @@ impl EditEvent {
         let Self { path, original, value } = self;
         let (topic, session) = (time_series(topics, path)?, context.origin.session);
         check_writer(sessions.locks(), path, session, None)?;
-        check_value(&topic.info().specification, value)?;
+        let value = &*fitted(&topic.info().specification, value, context)?;
         let event = topic.series().and_then(|series| series.get(*original));
         if event.is_none_or(|event| event.original.is_some()) {
             return Err(Rejection::NoSuchEvent);

@@ -58,6 +58,7 @@ fn sets_topic_of(command: &Command, topics: &TopicTree, will: &Will) -> bool {
     match command.target() {
         Target::Id(id, _) => topics.get(id).is_some_and(|it| it.info().path == will.path),
         Target::Path(path, Access::Set { value: Some(_), .. }) => *path == will.path,
+        Target::Path(path, _) if matches!(command, Command::PatchTopic(_)) => *path == will.path,
         Target::Steps(steps) => steps.iter().any(|it| it.path == will.path && it.value().is_some()),
         _ => false,
     }

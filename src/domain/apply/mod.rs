@@ -40,6 +40,7 @@ pub(super) mod note_removals;
 pub(super) mod open_session;
 pub(super) mod open_stream;
 pub(super) mod open_topic;
+pub(super) mod patch_topic;
 pub(super) mod prepend_events;
 mod publish;
 pub(super) mod publish_message;
@@ -76,6 +77,7 @@ pub(super) mod set_capacity;
 pub(super) mod set_console_token;
 pub(super) mod set_issuer_keys;
 pub(super) mod set_member_role;
+pub(super) mod set_or_add;
 pub(super) mod set_password;
 pub(super) mod set_reconnect_timeout;
 pub(super) mod set_topic;
@@ -171,6 +173,8 @@ macro_rules! table {
             161 = manage_queue::ManageQueue(queues, context),
             162 = take_jobs::TakeJobs(queues, sessions, rights, configuration, context),
             163 = advance_queues::AdvanceQueues(queues, context),
+            170 = set_or_add::SetOrAdd(topics, sessions, context, effects),
+            171 = patch_topic::PatchTopic(topics, sessions, context, effects),
         }
     };
 }

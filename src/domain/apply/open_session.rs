@@ -264,6 +264,7 @@ mod tests {
             rules: Rules::of(FeatureLevel::NEWEST),
             state_limit: None,
             work: crate::work::Work::UNLIMITED,
+            converts: true,
         };
         let properties = BTreeMap::from([("k".to_owned(), "x".repeat(4_000))]);
         let of = |principal: &str, id: u64| {
@@ -339,6 +340,7 @@ mod tests {
             rules: Rules::of(FeatureLevel::NEWEST),
             state_limit: None,
             work: crate::work::Work::UNLIMITED,
+            converts: true,
         };
         let mut open = |sessions: &mut SessionTable, id, reconnect_timeout_ms| {
             let mut effects = Effects::new(&mut events, &context);

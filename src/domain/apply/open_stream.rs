@@ -117,12 +117,11 @@ impl OpenStream {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        let Self { path, specification, constraint, value } = self;
+        let Self { path, specification, constraint, mut value } = self;
         // Updates through the stream carry no constraint: it is for the exclusive writer alone.
         check_writer(sessions.locks(), &path, context.origin.session, None)?;
-        let target = Destination { path, specification, constraint };
-        let found =
-            target.check(topics, sessions.locks(), context.origin.session, value.as_ref())?;
+        let target = Destination { path, specification, is_strict: true, constraint };
+        let found = target.check(topics, sessions.locks(), context, value.as_mut())?;
         let (topic, created) = target.find_or_add(found, topics, sessions, context, effects)?;
         let id = StreamId(context.index.0);
         let hold = StreamHold { id, session: context.origin.session, epoch: context.origin.epoch };

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::append_event::time_series;
-use super::publish::event_headers;
-use super::publish::{check_value, check_writer};
+use super::publish::check_writer;
+use super::publish::{event_headers, fitted};
 use crate::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::{self, Choices};
@@ -106,8 +106,9 @@ impl PrependEvents {
         let topic = time_series(topics, &self.path)?;
         let info = topic.info();
         check_writer(sessions.locks(), &self.path, context.origin.session, None)?;
-        for (_, value) in &self.events {
-            check_value(&info.specification, value)?;
+        let mut events = Vec::with_capacity(self.events.len());
+        for (time_ms, value) in &self.events {
+            events.push((*time_ms, fitted(&info.specification, value, context)?.into_owned()));
         }
         let Some((series, retained)) = topic.series().zip(info.specification.time_series()) else {
             return Ok(Outcome::Unchanged);
@@ -120,7 +121,7 @@ impl PrependEvents {
             return Err(Rejection::EventTooEarly);
         }
         let author = sessions.principal(context.origin.session);
-        let longer = series.with_older(info.id, &retained, author, &self.events);
+        let longer = series.with_older(info.id, &retained, author, &events);
         let added = (longer.len() - series.len()) as u64;
         let shown = topic.headers().iter().find(|(name, _)| *name == "$sequence");
         let shown = shown

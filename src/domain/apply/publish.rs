@@ -1,5 +1,6 @@
 //! What all writers of a value share: the checks, and the publishing.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -36,6 +37,21 @@ pub(super) fn check_value(
         return Err(Rejection::IncompatibleValue);
     }
     Ok(())
+}
+
+/// As [`check_value`], but a value of another type is converted if it fits.
+#[inline]
+pub(super) fn fitted<'a>(
+    specification: &Specification,
+    value: &'a TypedValue,
+    context: &Context,
+) -> Result<Cow<'a, TypedValue>, Rejection> {
+    let topic_type = specification.topic_type();
+    let value = match value.value_type != topic_type && context.converts {
+        true => value.converted(topic_type).map_or(Cow::Borrowed(value), Cow::Owned),
+        false => Cow::Borrowed(value),
+    };
+    check_value(specification, &value).map(|()| value)
 }
 
 /// Whether clients write the topic: one that a view has made follows its source.
@@ -77,6 +93,7 @@ pub(super) fn check_constraint(
     constraint: &Constraint,
     topic: Option<&Topic>,
     locks: &LockTable,
+    context: &Context,
 ) -> Result<(), Rejection> {
     let view = topic.map(|topic| TopicView {
         topic_type: topic.info().specification.topic_type(),
@@ -84,7 +101,7 @@ pub(super) fn check_constraint(
     });
     let is_held =
         |name: &str, sequence| locks.get(name).is_some_and(|lock| lock.sequence == sequence);
-    match constraint.holds_with(view, topic.map(Topic::version), &is_held) {
+    match constraint.holds_converting(context.converts, view, topic.map(Topic::version), &is_held) {
         true => Ok(()),
         false => Err(Rejection::UnsatisfiedConstraint),
     }

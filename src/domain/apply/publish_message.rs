@@ -44,6 +44,9 @@ pub struct PublishMessage {
 pub enum TopicAction {
     /// Nothing.
     Keep,
+    /// Nothing, but the value is converted if it fits the topic's type. In all other cases it is a payload of MQTT, whose
+    /// bytes must reach the subscribers unchanged.
+    Convert,
     /// Adds it if it is missing: another message may have removed it since the host looked.
     Add {
         /// See [`AddMessageTopic::new`].
@@ -69,8 +72,11 @@ struct PublishMessageV2 {
     topics_max: Option<u32>,
 }
 
+/// The version of the archive for [`TopicAction::Convert`], which has the fields of version 1.
+pub(crate) const CONVERTING_VERSION: u16 = 3;
+
 impl StoredCommand for PublishMessage {
-    const VERSION: u16 = 2;
+    const VERSION: u16 = CONVERTING_VERSION;
 
     fn write(&self) -> Packed {
         let Self { update: SetByPath { path, value }, options, number, is_will, topic } = self;
@@ -79,6 +85,7 @@ impl StoredCommand for PublishMessage {
         let message = PublishMessageV1 { path, value, options, number: *number, is_will: *is_will };
         let topics_max = match *topic {
             TopicAction::Keep => return pack(1, &message),
+            TopicAction::Convert => return pack(CONVERTING_VERSION, &message),
             TopicAction::Add { topics_max } => Some(topics_max),
             TopicAction::Remove => None,
         };
@@ -88,6 +95,7 @@ impl StoredCommand for PublishMessage {
     fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
         let (message, topic) = match version {
             1 => (access(bytes)?, TopicAction::Keep),
+            CONVERTING_VERSION => (access(bytes)?, TopicAction::Convert),
             _ => {
                 let ArchivedPublishMessageV2 { message, topics_max } = access(bytes)?;
                 let add = topics_max
@@ -140,7 +148,7 @@ impl CommandRules for PublishMessage {
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
         self.update.authorize(session)?;
         match self.topic {
-            TopicAction::Keep => Ok(()),
+            TopicAction::Keep | TopicAction::Convert => Ok(()),
             // That permission was checked when the will was set.
             TopicAction::Remove if self.is_will => Ok(()),
             _ => session.may(PathPermission::ModifyTopic, self.update.path.as_str()),
@@ -179,7 +187,9 @@ impl PublishMessage {
     ) -> (SetByPath, UpdateOptions) {
         let (mut update, mut options) = (self.update.clone(), self.options.clone());
         let topic = topics.at(&update.path);
-        if let Some(value) = topic.and_then(|it| retyped(it.topic_type(), &update.value)) {
+        let converts = self.topic == TopicAction::Convert;
+        if let Some(value) = topic.and_then(|it| retyped(it.topic_type(), &update.value, converts))
+        {
             update.value = value;
         }
         if !context.rules.payloads_are_adapted {
@@ -246,6 +256,8 @@ impl PublishMessage {
                 AddMessageTopic::new(path.clone(), value.value_type, topics_max)
                     .apply(topics, sessions, context, effects)?;
             }
+            // The value has been adapted, and readers of the log expect no further change.
+            let context = &Context { converts: false, ..*context };
             update.apply(topics, sessions, context, effects, options)?;
         }
         if let Some(after) = after {
@@ -261,8 +273,16 @@ impl PublishMessage {
     }
 }
 
-/// A payload as a value of its topic, if that has another type than its host has expected.
-pub(super) fn retyped(value_type: TopicType, value: &TypedValue) -> Option<TypedValue> {
+/// A payload as a value of its topic, if that has another type than its host has expected. With `converts`, a value that
+/// fits the type is converted instead.
+pub(super) fn retyped(
+    value_type: TopicType,
+    value: &TypedValue,
+    converts: bool,
+) -> Option<TypedValue> {
+    if converts && let Some(converted) = value.converted(value_type) {
+        return Some(converted);
+    }
     let has_same_bytes =
         value_type != value.value_type && !value_type.is_number() && !value.value_type.is_number();
     (has_same_bytes && value::check(value_type, value.bytes.as_deref()).is_ok())

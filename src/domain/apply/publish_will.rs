@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::publish::{Publication, check_headers, check_value, check_writer, pass, publish_with};
+use super::publish::{Publication, check_headers, check_writer, fitted, pass, publish_with};
 use super::publish_message::{PublishMessage, is_removable, publish_last};
 use super::set_will::WillV1;
 use super::withdraw::may_set_will;
@@ -136,7 +136,8 @@ impl PublishWill {
         };
         // It is the session's own update.
         let origin = Origin { session: *session, ..context.origin };
-        let context = &Context { origin, ..*context };
+        let converts = context.converts && !will.is_message();
+        let context = &Context { origin, converts, ..*context };
         if will.removes_topic
             && !topics.remotes().holds(path)
             && is_removable(topics, sessions, views, path, context)
@@ -147,11 +148,10 @@ impl PublishWill {
         match topics.at(path).map(|topic| topic.info()) {
             Some(topic) if topics.is_written(topic) => {
                 let (id, specification) = (topic.id, &topic.specification);
-                if check_value(specification, value)
-                    .and_then(|()| check_headers(specification, &options.headers))
-                    .is_ok()
+                if let Ok(value) = fitted(specification, value, context)
+                    && check_headers(specification, &options.headers).is_ok()
                 {
-                    let update = Publication { id, value, through_stream: false, options };
+                    let update = Publication { id, value: &value, through_stream: false, options };
                     publish_with(topics, sessions, context, effects, update);
                 }
             }

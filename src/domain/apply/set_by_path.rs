@@ -1,7 +1,7 @@
 //! Set an existing topic by its path.
 
 use super::publish::{
-    Publication, check_headers, check_is_written, check_value, check_writer, publish_with,
+    Publication, check_headers, check_is_written, check_writer, fitted, publish_with,
 };
 use crate::command::Sender;
 use crate::command::rules::CommandRules;
@@ -53,9 +53,9 @@ impl SetByPath {
         let id = topic.info().id;
         check_is_written(topic.info())?;
         check_writer(sessions.locks(), &self.path, context.origin.session, None)?;
-        check_value(&topic.info().specification, &self.value)?;
+        let value = fitted(&topic.info().specification, &self.value, context)?;
         check_headers(&topic.info().specification, &options.headers)?;
-        let update = Publication { id, value: &self.value, through_stream: false, options };
+        let update = Publication { id, value: &value, through_stream: false, options };
         let published = publish_with(topics, sessions, context, effects, update);
         Ok(if published { Outcome::Topic { id, created: false } } else { Outcome::Unchanged })
     }

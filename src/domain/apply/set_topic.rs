@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::add_topic;
-use super::publish::{check_constraint, check_value, check_writer, publish};
+use super::publish::{check_constraint, check_writer, fitted, publish};
 use crate::command::archive::{Packed, SpecificationV1, StoredCommand, ValueV1, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::{self, Choices};
@@ -114,9 +114,9 @@ impl SetTopic {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        let Self { path, specification, constraint, value } = self;
-        let target = Destination { path, specification, constraint };
-        let found = target.check(topics, sessions.locks(), context.origin.session, Some(&value))?;
+        let Self { path, specification, constraint, mut value } = self;
+        let target = Destination { path, specification, is_strict: true, constraint };
+        let found = target.check(topics, sessions.locks(), context, Some(&mut value))?;
         let (id, created) = target.find_or_add(found, topics, sessions, context, effects)?;
         let published = publish(topics, sessions, context, effects, id, &value, false);
         // A topic that was added just now has changed, also when its first value is null.
@@ -131,34 +131,38 @@ pub(super) struct Destination {
     pub(super) path: TopicPath,
     /// Add it like this when it is missing.
     pub(super) specification: Option<Specification>,
+    /// An existing topic must have the specification too. Otherwise it is only updated.
+    pub(super) is_strict: bool,
     /// Must hold now.
     pub(super) constraint: Constraint,
 }
 
 impl Destination {
     /// Every reason for a rejection, in this order: a missing topic that is not to be added, an exclusive
-    /// writer, the constraint, another specification, the value. Returns the topic if it exists.
+    /// writer, the constraint, another specification, the value. Converts the value, and returns the topic if it exists.
     pub(super) fn check(
         &self,
         topics: &TopicTree,
         locks: &LockTable,
-        caller: SessionId,
-        value: Option<&TypedValue>,
+        context: &Context,
+        value: Option<&mut TypedValue>,
     ) -> Result<Option<TopicId>, Rejection> {
         let there = topics.at(&self.path);
         let topic = there.filter(|topic| !topic.info().is_reference());
-        if there.is_some() && topic.is_none() && self.specification.is_none() {
+        let wanted = self.specification.as_ref().filter(|_| self.is_strict || there.is_none());
+        if there.is_some() && topic.is_none() && wanted.is_none() {
             return Err(Rejection::ReferenceTopic);
         }
         let existing = topic.map(|topic| topic.info().specification.as_ref());
-        let wanted = self.specification.as_ref();
         let specification = existing.or(wanted).ok_or(Rejection::NoSuchTopic)?;
-        check_writer(locks, &self.path, caller, Some(&self.constraint))?;
-        check_constraint(&self.constraint, topic, locks)?;
+        check_writer(locks, &self.path, context.origin.session, Some(&self.constraint))?;
+        check_constraint(&self.constraint, topic, locks, context)?;
         if wanted.is_some_and(|wanted| wanted != specification) {
             return Err(Rejection::ExistsMismatch);
         }
-        value.map_or(Ok(()), |value| check_value(specification, value))?;
+        if let Some(value) = value {
+            *value = fitted(specification, value, context)?.into_owned();
+        }
         Ok(topic.map(|topic| topic.info().id))
     }
 
@@ -172,7 +176,7 @@ impl Destination {
         effects: &mut Effects<'_>,
     ) -> Result<(TopicId, bool), Rejection> {
         if let Some(id) = found {
-            if self.specification.is_some() {
+            if self.is_strict && self.specification.is_some() {
                 add_topic::join(topics, sessions, id, context)?;
             }
             return Ok((id, false));

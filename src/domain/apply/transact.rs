@@ -93,12 +93,16 @@ impl StoredCommand for Transact {
         let mut steps: Vec<Step> = Vec::new();
         for _ in 0..=choices.below(3) {
             let (path, constraint) = (choices.path(), choices.constraint());
-            let action = match choices.below(5) {
+            let action = match choices.below(6) {
                 0 => StepAction::Check,
                 1 => StepAction::Remove,
                 2 => StepAction::Publish {
                     value: choices.value(),
                     headers: choices.options().headers,
+                },
+                3 => StepAction::SetOrAdd {
+                    specification: choices.specification(),
+                    value: choices.value(),
                 },
                 _ => StepAction::Set {
                     specification: (!choices.one_in(4)).then(|| choices.specification()),
@@ -194,7 +198,7 @@ impl Transact {
             topics,
             sessions,
             configuration,
-            caller: context.origin.session,
+            context,
             work: context.work(),
             dealing: DealingEstimate::default(),
         };
@@ -223,7 +227,7 @@ struct Checker<'a> {
     topics: &'a TopicTree,
     sessions: &'a SessionTable,
     configuration: &'a Configuration,
-    caller: SessionId,
+    context: &'a Context,
     work: Work,
     dealing: DealingEstimate<'a>,
 }
@@ -244,37 +248,56 @@ impl Checker<'_> {
         let (topic, locks) = (self.topics.at(&step.path), self.sessions.locks());
         topic.map_or(Ok(()), |topic| check_is_written(topic.info()))?;
         self.spend(step.constraint.work(topic.and_then(Topic::value).map_or(0, Bytes::len)))?;
-        let is_specified = step.required_specification(self.topics).is_some();
+        let is_strict = step.required_specification(self.topics).is_some();
+        let context = self.context;
         let Step { path, constraint, action } = step;
         match action {
             StepAction::Done(_) => Ok(None),
-            StepAction::Check => check_constraint(&constraint, topic, locks).map(|()| None),
+            StepAction::Check => {
+                check_constraint(&constraint, topic, locks, context).map(|()| None)
+            }
             StepAction::Remove => {
-                check_constraint(&constraint, topic, locks)?;
+                check_constraint(&constraint, topic, locks, context)?;
                 Ok(topic.map(|topic| Change::Remove(topic.info().id)))
             }
             StepAction::Publish { mut value, headers } => {
                 let dealing = self.dealing.next(self.sessions, self.configuration, &path);
                 self.spend(dealing)?;
-                check_writer(locks, &path, self.caller, Some(&constraint))?;
-                check_constraint(&constraint, topic, locks)?;
+                check_writer(locks, &path, context.origin.session, Some(&constraint))?;
+                check_constraint(&constraint, topic, locks, context)?;
                 let plain = Specification::plain(value.value_type);
                 let specification = topic.map_or(&plain, |it| &it.info().specification);
-                value = retyped(specification.topic_type(), &value).unwrap_or(value);
+                value =
+                    retyped(specification.topic_type(), &value, context.converts).unwrap_or(value);
                 check_value(specification, &value)?;
                 check_headers(specification, &headers)?;
                 let options = UpdateOptions { always: true, transient: true, headers };
                 Ok(Some(Change::Publish { path, value, options }))
             }
             StepAction::Set { specification, value } => {
-                let dealing = self.dealing.next(self.sessions, self.configuration, &path);
-                self.spend(dealing)?;
-                let specification = specification.filter(|_| is_specified);
-                let destination = Box::new(Destination { path, specification, constraint });
-                let found = destination.check(self.topics, locks, self.caller, Some(&value))?;
-                Ok(Some(Change::Set { destination, found, value }))
+                self.check_set(Destination { path, specification, is_strict, constraint }, value)
+            }
+            StepAction::SetOrAdd { specification, value } => {
+                let specification = Some(specification);
+                self.check_set(Destination { path, specification, is_strict, constraint }, value)
             }
         }
+    }
+
+    fn check_set(
+        &mut self,
+        destination: Destination,
+        mut value: TypedValue,
+    ) -> Result<Option<Change>, Rejection> {
+        let dealing = self.dealing.next(self.sessions, self.configuration, &destination.path);
+        self.spend(dealing)?;
+        let found = destination.check(
+            self.topics,
+            self.sessions.locks(),
+            self.context,
+            Some(&mut value),
+        )?;
+        Ok(Some(Change::Set { destination: Box::new(destination), found, value }))
     }
 
     fn spend(&mut self, work: usize) -> Result<(), Rejection> {

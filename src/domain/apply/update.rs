@@ -1,7 +1,7 @@
 //! Set a topic by its identifier: the update record, the hot path.
 
 use super::publish::{
-    Publication, check_headers, check_is_written, check_value, check_writer, publish_with,
+    Publication, check_headers, check_is_written, check_writer, fitted, publish_with,
 };
 use crate::command::Sender;
 use crate::command::rules::CommandRules;
@@ -66,17 +66,16 @@ impl Update {
         }
         let found = found.ok_or(Rejection::NoSuchTopic)?;
         check_is_written(found.info())?;
+        let specification = &found.info().specification;
         let checked =
             check_writer(sessions.locks(), &found.info().path, context.origin.session, None)
-                .and_then(|()| check_value(&found.info().specification, value))
-                .and_then(|()| check_headers(&found.info().specification, &options.headers));
-        if let Err(reason) = checked {
-            if stream.is_some() {
-                // Updates pipelined after a rejected one must not be applied.
-                topics.set_stream(topic, None);
-            }
-            return Err(reason);
+                .and_then(|()| fitted(specification, value, context))
+                .and_then(|value| check_headers(specification, &options.headers).map(|()| value));
+        if checked.is_err() && stream.is_some() {
+            // Updates pipelined after a rejected one must not be applied.
+            topics.set_stream(topic, None);
         }
+        let value = &*checked?;
         let update = Publication { id: topic, value, through_stream: stream.is_some(), options };
         let published = publish_with(topics, sessions, context, effects, update);
         Ok(if published { Outcome::Done } else { Outcome::Unchanged })

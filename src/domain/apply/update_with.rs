@@ -80,10 +80,7 @@ impl UpdateWith {
                 update.apply(topics, sessions, context, effects, &self.options)
             }
         }?;
-        // Only an MQTT message may cause the removal of a topic by these headers. This sender may lack the permission.
-        if context.rules.expiring_update_adopts_message_topic
-            && !self.options.transient
-            && may_end_topic(&self.options.headers)
+        if adopts_topic(&self.options, context)
             && let Some(id) = self.topic(topics)
         {
             topics.of_messages_mut().remove(id);
@@ -97,4 +94,11 @@ impl UpdateWith {
             AnyUpdate::ByPath(update) => topics.at(&update.path).map(|topic| topic.info().id),
         }
     }
+}
+
+/// Only an MQTT message may cause the removal of a topic by its headers. The sender of an update may lack the permission.
+pub(super) fn adopts_topic(options: &UpdateOptions, context: &Context) -> bool {
+    context.rules.expiring_update_adopts_message_topic
+        && !options.transient
+        && may_end_topic(&options.headers)
 }

@@ -4,7 +4,7 @@ use crate::command::step::Step;
 use crate::command::target::{Access, Target};
 use crate::command::{Command, RemoveTopics};
 use crate::removal::RemovalPolicy;
-use crate::security::authorizer::{Authorizer, Denied, may_remove};
+use crate::security::authorizer::{Authorizer, Denied, may_add, may_remove};
 use crate::security::disclosure::Asker;
 use crate::security::permission::PathPermission;
 use crate::security::permission::{Safeguard, Safeguards};
@@ -74,6 +74,11 @@ pub fn authorize_step(step: &Step, asker: Asker<'_>, topics: &TopicTree) -> Resu
 /// not change. Other topics may be there by then.
 #[must_use]
 pub fn is_decided(command: &Command, rights: &Rights, topics: &TopicTree) -> bool {
+    if let Command::SetOrAdd(set) = command
+        && !may_add(rights, &set.path, &set.constraint)
+    {
+        return false;
+    }
     match command.target() {
         // Identifiers are a counter: a client can guess those that the next topics will have.
         Target::Id(topic, _) => topics.get(topic).is_some(),

@@ -7,6 +7,7 @@
 //! kind 3 (set by path)     flags u8 · path length u16 · path · value
 //! kind 4 (refused)         0 · code u16
 //! kind 5 (keyed)           see `request_key.rs`
+//! kind 6 (set or add)      as kind 3
 //! kind 128 (archive)       0 · command kind u16 · version u16 · rkyv archive
 //! flags = value type (bits 0–2, as TopicType; 0 is illegal) · null (bit 3)
 //!         · always (bit 4) · transient (bit 5) · headers (bit 6) · rest zero
@@ -14,7 +15,7 @@
 //! ```
 //!
 //! The value type is what the client claims and its host has checked the bytes against; apply only
-//! compares it with the topic's. A released archive never changes: new fields are a new version.
+//! compares it with the topic's, and converts a value that fits. A released archive never changes: new fields are a new version.
 
 pub(crate) mod archive;
 pub mod authorize;
@@ -42,15 +43,18 @@ pub use self::table::*;
 pub use crate::apply::advance_receipts::ReceiptsAdvance;
 pub use crate::apply::apply_remote::RemoteChange;
 pub use crate::apply::control_sessions::SessionControl;
+use crate::apply::publish_message::CONVERTING_VERSION;
 pub use crate::apply::publish_message::TopicAction;
 pub use crate::apply::replace_hashes::HashReplacement;
 pub use crate::apply::revoke_logins::RevocationChange;
 pub use crate::apply::subscribe::SubscriptionLimits;
 pub use crate::apply::transact::TransactionError;
+use crate::constraint::Constraint;
 use crate::id::{StreamId, TopicId};
 use crate::topic::path::TopicPath;
+use crate::topic::specification::TopicType;
 use crate::topic::update_options::UpdateOptions;
-use crate::topic::value::TypedValue;
+use crate::topic::value::{FLAGS_TYPE, TypedValue};
 
 /// Kinds of command bytes. Stored: never reused, never changed.
 mod kind {
@@ -59,6 +63,7 @@ mod kind {
     pub(super) const SET_BY_PATH: u8 = 3;
     pub(super) const REFUSED: u8 = 4;
     pub(super) const KEYED: u8 = 5;
+    pub(super) const SET_OR_ADD: u8 = 6;
     pub(super) const ARCHIVE: u8 = 128;
     /// The kind of archive of [`AppendEvent`](super::AppendEvent).
     pub(super) const EVENT: u16 = 40;
@@ -80,12 +85,10 @@ impl Command {
                 put_update(&mut bytes, *topic, *stream, value);
             }
             Self::SetByPath(SetByPath { path, value }) => {
-                bytes.reserve(4 + path.as_str().len() + value.len());
-                bytes.put_u8(kind::SET_BY_PATH);
-                bytes.put_u8(value.flags());
-                bytes.put_u16_le(path.as_str().len() as u16);
-                bytes.put_slice(path.as_str().as_bytes());
-                bytes.put_slice(value.bytes.as_deref().unwrap_or_default());
+                put_by_path(&mut bytes, kind::SET_BY_PATH, path, value, &UpdateOptions::default());
+            }
+            Self::SetOrAdd(set) if set.is_plain() => {
+                put_by_path(&mut bytes, kind::SET_OR_ADD, &set.path, &set.value, &set.options);
             }
             Self::UpdateWith(UpdateWith { update, options }) => {
                 let plain = match update.clone() {
@@ -147,7 +150,7 @@ impl Command {
                     }
                 })
             }
-            kind::SET_BY_PATH => {
+            kind::SET_BY_PATH | kind::SET_OR_ADD => {
                 let length = bytes.try_get_u16_le().map_err(|_| CommandError::Short)?;
                 if bytes.len() < usize::from(length) {
                     return Err(CommandError::Short);
@@ -157,6 +160,11 @@ impl Command {
                 let path = TopicPath::parse(path)?;
                 let (options, flags) = UpdateOptions::take(flags, &mut bytes)?;
                 let value = TypedValue::of(flags, bytes).map_err(CommandError::of_flags)?;
+                if kind == kind::SET_OR_ADD {
+                    let (specification, constraint) = (None, Constraint::unconstrained());
+                    let set = SetOrAdd { path, specification, constraint, value, options };
+                    return Ok(Self::SetOrAdd(set));
+                }
                 let update = SetByPath { path, value };
                 Ok(match options == UpdateOptions::default() {
                     true => Self::SetByPath(update),
@@ -187,8 +195,31 @@ impl Command {
     #[must_use]
     pub fn is_publication(bytes: &[u8]) -> bool {
         match *bytes {
-            [kind::UPDATE | kind::STREAM_UPDATE | kind::SET_BY_PATH, ..] => true,
+            [kind::UPDATE | kind::STREAM_UPDATE | kind::SET_BY_PATH | kind::SET_OR_ADD, ..] => true,
             _ => Self::archived_kind(bytes) == Some(kind::MESSAGE),
+        }
+    }
+
+    /// Whether a topic of this type may have received the value of a [publication](Self::is_publication) in another form
+    /// than these bytes have it. Only their head is looked at.
+    #[must_use]
+    pub fn may_be_converted(bytes: &[u8], topic_type: TopicType) -> bool {
+        match *bytes {
+            [kind::ARCHIVE, _, _, _, low, high, ..] => {
+                u16::from_le_bytes([low, high]) == CONVERTING_VERSION
+            }
+            [_, flags, ..] => flags & FLAGS_TYPE != topic_type.code(),
+            _ => false,
+        }
+    }
+
+    /// Whether it publishes a value of another type in the type of its topic, if that fits. Payloads of MQTT keep their bytes.
+    #[must_use]
+    pub fn converts_value(&self) -> bool {
+        match self {
+            Self::PublishMessage(message) => message.topic == TopicAction::Convert,
+            Self::PublishWill(publish) => !publish.will.is_message(),
+            _ => true,
         }
     }
 
@@ -213,6 +244,22 @@ impl Command {
         let is_update = matches!(kind, kind::UPDATE | kind::STREAM_UPDATE);
         is_update.then(|| behind.first_chunk().copied().map(u64::from_le_bytes).map(TopicId))?
     }
+}
+
+fn put_by_path(
+    bytes: &mut BytesMut,
+    kind: u8,
+    path: &TopicPath,
+    value: &TypedValue,
+    options: &UpdateOptions,
+) {
+    bytes.reserve(4 + path.as_str().len() + value.len());
+    bytes.put_u8(kind);
+    bytes.put_u8(value.flags() | options.bits());
+    bytes.put_u16_le(path.as_str().len() as u16);
+    bytes.put_slice(path.as_str().as_bytes());
+    options.put(bytes);
+    bytes.put_slice(value.bytes.as_deref().unwrap_or_default());
 }
 
 /// Writes an update record, as [`Command::encode`] does, into a buffer of the caller's.

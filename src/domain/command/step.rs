@@ -6,7 +6,7 @@ use rkyv::{Archive, Serialize};
 use super::CommandError;
 use super::archive::{SpecificationV1, ValueV1};
 use crate::constraint::Constraint;
-use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::authorizer::{Authorizer, Denied, may_add};
 use crate::security::permission::PathPermission;
 use crate::security::rights::Rights;
 use crate::topic::headers::Headers;
@@ -36,6 +36,8 @@ pub enum StepAction {
         specification: Option<Specification>,
         value: TypedValue,
     },
+    /// As `Set`, but an existing topic keeps its own specification.
+    SetOrAdd { specification: Specification, value: TypedValue },
     /// Removes the topic if it exists.
     Remove,
     /// Sends a message to the subscribers of the path, which needs no topic.
@@ -70,7 +72,7 @@ impl Step {
     #[must_use]
     pub fn value(&self) -> Option<&TypedValue> {
         match &self.action {
-            StepAction::Set { value, .. } => Some(value),
+            StepAction::Set { value, .. } | StepAction::SetOrAdd { value, .. } => Some(value),
             StepAction::Check
             | StepAction::Remove
             | StepAction::Publish { .. }
@@ -83,6 +85,7 @@ impl Step {
     pub fn specification(&self) -> Option<&Specification> {
         match &self.action {
             StepAction::Set { specification, .. } => specification.as_ref(),
+            StepAction::SetOrAdd { specification, .. } => Some(specification),
             StepAction::Check
             | StepAction::Remove
             | StepAction::Publish { .. }
@@ -96,11 +99,12 @@ impl Step {
         self.specification()?.removal()
     }
 
-    /// Its specification, unless that has no properties and the topic exists. A client cannot try each step with and
-    /// without a specification, as it does for a single update.
+    /// Its specification if the topic is missing, or if an existing topic must have it too.
     pub(crate) fn required_specification(&self, topics: &TopicTree) -> Option<&Specification> {
         let has_properties = |it: &Specification| it.property_texts().next().is_some();
-        self.specification().filter(|it| has_properties(it) || topics.at(&self.path).is_none())
+        let is_strict = matches!(self.action, StepAction::Set { .. });
+        self.specification()
+            .filter(|it| is_strict && has_properties(it) || topics.at(&self.path).is_none())
     }
 
     pub(crate) fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
@@ -115,6 +119,7 @@ impl Step {
                     None => Ok(()),
                 }
             }
+            StepAction::SetOrAdd { .. } => session.sets_or_adds(&self.path, &self.constraint),
             StepAction::Publish { .. } => session.updates_at(&self.path),
             StepAction::Remove => session.removes_at(&self.path),
         }
@@ -129,6 +134,9 @@ impl Step {
                 may(PathPermission::UpdateTopic)
                     && (specification.is_none() || may(PathPermission::ModifyTopic))
             }
+            StepAction::SetOrAdd { .. } => {
+                may(PathPermission::UpdateTopic) && may_add(rights, &self.path, &self.constraint)
+            }
             StepAction::Publish { .. } => may(PathPermission::UpdateTopic),
             StepAction::Remove => may(PathPermission::ModifyTopic),
         }
@@ -138,7 +146,7 @@ impl Step {
         let verb = match self.action {
             StepAction::Check => "check",
             StepAction::Done(_) => "finish the job",
-            StepAction::Set { .. } => "set",
+            StepAction::Set { .. } | StepAction::SetOrAdd { .. } => "set",
             StepAction::Remove => "remove",
             StepAction::Publish { .. } => "publish to",
         };
@@ -161,6 +169,8 @@ pub(crate) enum ActionV1 {
     /// From feature level 8 on. It is smaller than `Set`, so the stored size of a step stays the same.
     Publish(ValueV1, Vec<u8>),
     Done,
+    /// From feature level 9 on. It is smaller than `Set` too.
+    SetOrAdd(SpecificationV1, ValueV1),
 }
 
 impl StepV1 {
@@ -170,6 +180,9 @@ impl StepV1 {
             StepAction::Done(_) => ActionV1::Done,
             StepAction::Set { specification, value } => {
                 ActionV1::Set(specification.as_ref().map(SpecificationV1::of), ValueV1::of(value))
+            }
+            StepAction::SetOrAdd { specification, value } => {
+                ActionV1::SetOrAdd(SpecificationV1::of(specification), ValueV1::of(value))
             }
             StepAction::Remove => ActionV1::Remove,
             StepAction::Publish { value, headers } => {
@@ -190,6 +203,10 @@ impl ArchivedStepV1 {
             }
             ArchivedActionV1::Set(specification, value) => StepAction::Set {
                 specification: specification.as_ref().map(|it| it.read()).transpose()?,
+                value: value.read(bytes)?,
+            },
+            ArchivedActionV1::SetOrAdd(specification, value) => StepAction::SetOrAdd {
+                specification: specification.read()?,
                 value: value.read(bytes)?,
             },
             ArchivedActionV1::Remove => StepAction::Remove,

@@ -38,9 +38,9 @@ pub enum Access<'a> {
     Add(&'a Specification),
     /// Sets it, or opens an update stream.
     Set {
-        /// `None` if a stream is opened without a first value.
+        /// `None` for a patch, and if a stream is opened without a first value.
         value: Option<&'a TypedValue>,
-        /// With a specification, a missing topic is added.
+        /// That of a topic that it may add. A plain [`SetOrAdd`](super::SetOrAdd) names none.
         specification: Option<&'a Specification>,
         /// `None` if this kind of command cannot have one.
         constraint: Option<&'a Constraint>,
@@ -58,8 +58,8 @@ pub enum Access<'a> {
 }
 
 impl<'a> Access<'a> {
-    /// The value that the command publishes if it succeeds. A topic's history and the index know only these values, so
-    /// they would miss one that a command computes.
+    /// The value that the command publishes if it succeeds, before it is converted to the topic's type. A topic's history
+    /// and the index need a case of their own for a command that computes its value, as a patch does.
     #[must_use]
     pub fn value(self) -> Option<&'a TypedValue> {
         match self {

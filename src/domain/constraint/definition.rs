@@ -210,7 +210,24 @@ impl Constraint {
         version: Option<Index>,
         is_held: &dyn Fn(&str, Index) -> bool,
     ) -> bool {
-        evaluate::holds(&self.0, topic, &Facts { version, is_held })
+        self.holds_converting(false, topic, version, is_held)
+    }
+
+    /// As [`holds_with`](Self::holds_with). With `converts`, a value also equals one of another type that it fits.
+    pub(crate) fn holds_converting(
+        &self,
+        converts: bool,
+        topic: Option<TopicView<'_>>,
+        version: Option<Index>,
+        is_held: &dyn Fn(&str, Index) -> bool,
+    ) -> bool {
+        evaluate::holds(&self.0, topic, &Facts { version, is_held, converts })
+    }
+
+    /// Whether it fails for a missing topic, whichever locks are held. A write under it never adds a topic.
+    #[must_use]
+    pub fn needs_topic(&self) -> bool {
+        !self.holds_with(None, None, &|_, _| true)
     }
 
     /// The most work that it takes to decide whether it holds for a value of this length.

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
 use super::{Operator, TopicView};
 use crate::id::Index;
+use crate::topic::conversion::convert;
 use crate::topic::json::{self, Outline, Pointer, Scan, Token};
 use crate::topic::specification::TopicType;
 use crate::topic::value;
@@ -18,6 +19,8 @@ pub(super) struct Facts<'a> {
     pub(super) version: Option<Index>,
     /// Whether a lock of this name is held with this sequence.
     pub(super) is_held: &'a dyn Fn(&str, Index) -> bool,
+    /// Whether a value equals one of another type that it fits.
+    pub(super) converts: bool,
 }
 
 pub(super) fn holds(form: &Form, topic: Option<TopicView<'_>>, facts: &Facts<'_>) -> bool {
@@ -76,7 +79,20 @@ fn holds_part<'a>(
     facts: &Facts<'_>,
     parsed: &mut Parsed<'a>,
 ) -> bool {
+    let other_than = |given| topic.filter(|it| facts.converts && it.topic_type != given);
     match form {
+        Form::Value(ValueTest::Is { topic_type, bytes }) if other_than(*topic_type).is_some() => {
+            topic.is_some_and(|topic| fits(*topic_type, bytes, topic))
+        }
+        Form::Json(conditions) if other_than(TopicType::Json).is_some() => {
+            let holds = |condition: &JsonCondition| match (&condition.test, topic) {
+                (PlaceTest::Is(text), Some(topic)) if condition.pointer.as_str().is_empty() => {
+                    fits(TopicType::Json, text.as_bytes(), topic)
+                }
+                _ => false,
+            };
+            !conditions.is_empty() && conditions.iter().all(holds)
+        }
         Form::Unconstrained => true,
         Form::NoTopic => topic.is_none(),
         Form::NoValue => topic.is_some_and(|topic| topic.value.is_none()),
@@ -87,6 +103,21 @@ fn holds_part<'a>(
         Form::And(parts) => parts.iter().all(|part| holds_part(part, topic, facts, parsed)),
         Form::Or(parts) => parts.iter().any(|part| holds_part(part, topic, facts, parsed)),
     }
+}
+
+/// Whether a topic of another type has this value. JSON has many spellings, so that side is converted.
+fn fits(value_type: TopicType, bytes: &[u8], topic: TopicView<'_>) -> bool {
+    /// A character takes at most six bytes in JSON. The rest is for the digits of a number and for white space.
+    const fn json_bytes_max(bytes: usize) -> usize {
+        6 * bytes + 1_024
+    }
+    if topic.topic_type != TopicType::Json {
+        let converted = convert(value_type, Some(bytes), topic.topic_type);
+        return converted.is_some_and(|it| it.bytes.as_deref() == topic.value);
+    }
+    // This keeps the work in proportion to the length of the constraint.
+    let value = topic.value.filter(|it| it.len() <= json_bytes_max(bytes.len()));
+    convert(TopicType::Json, value, value_type).is_some_and(|it| it.bytes.as_deref() == Some(bytes))
 }
 
 /// The most work that [`holds`] takes for a topic with a value of this length.

@@ -6,7 +6,7 @@
 //! | constraint | holds when |
 //! |---|---|
 //! | `unconstrained` | always |
-//! | `value is json {"a":1}` | the topic has this type and exactly these bytes |
+//! | `value is json {"a":1}` | the topic has this type and exactly these bytes, or from level 9 on this value in a type that it fits |
 //! | `value > 5` | it has a value that compares so, leniently |
 //! | `noValue` | the topic exists and has no value, or null |
 //! | `noTopic` | there is no topic at the path |

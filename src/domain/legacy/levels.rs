@@ -3,9 +3,9 @@
 //! Members of a lower level cannot decode them, so the machine refuses them there as those members do.
 
 use super::{BUDGETS, FAIR_SHARES, MESSAGING, SECURITY, SESSION_CONTROL, UPDATE_OPTIONS, VIEWS};
-use crate::command::step::Step;
+use crate::command::step::{Step, StepAction};
 use crate::command::target::Target;
-use crate::command::{Command, SessionControl};
+use crate::command::{Command, SessionControl, TopicAction};
 use crate::limits::LEVEL_7_ISSUERS_MAX;
 use crate::node::feature_level::FeatureLevel;
 use crate::security::audit::AuditAct;
@@ -107,6 +107,7 @@ fn of_kind(command: &Command) -> FeatureLevel {
         | Command::RecordOverflows(_)
         | Command::ResumeSession(_)
         | Command::TakeJobs(_) => FAIR_SHARES,
+        Command::PatchTopic(_) | Command::SetOrAdd(_) => FeatureLevel::SAFE_DEFAULTS,
     }
 }
 
@@ -123,6 +124,9 @@ fn of_fields(command: &Command) -> Option<FeatureLevel> {
         },
         Command::SetWill(set) => {
             set.will.as_ref().is_some_and(Will::has_options).then_some(MESSAGING)
+        }
+        Command::PublishMessage(message) => {
+            (message.topic == TopicAction::Convert).then_some(FeatureLevel::SAFE_DEFAULTS)
         }
         Command::PublishWill(publish) => publish.will.has_options().then_some(MESSAGING),
         Command::ChangeSecurity(change) => {
@@ -149,6 +153,9 @@ fn of_fields(command: &Command) -> Option<FeatureLevel> {
 }
 
 fn of_step(step: &Step) -> Option<FeatureLevel> {
+    if matches!(step.action, StepAction::SetOrAdd { .. }) {
+        return Some(FeatureLevel::SAFE_DEFAULTS);
+    }
     let of_action = (step.is_message() || step.receipt().is_some()).then_some(FAIR_SHARES);
     of_action.max(step.specification().and_then(of_specification))
 }

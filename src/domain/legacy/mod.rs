@@ -176,6 +176,8 @@ pub struct Rules {
     pub full_view_queue_refuses: bool,
     /// A stored value waits for the views behind the transient values of its topic. Earlier it overtakes and drops them.
     pub views_keep_order_of_values: bool,
+    /// A value or a condition that fits the type of its topic is converted to that type. Earlier the types must be equal.
+    pub fitting_values_are_converted: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -271,6 +273,7 @@ impl Rules {
             mappings_have_authors: level >= FeatureLevel::SAFE_DEFAULTS.0,
             full_view_queue_refuses: level >= FeatureLevel::SAFE_DEFAULTS.0,
             views_keep_order_of_values: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            fitting_values_are_converted: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

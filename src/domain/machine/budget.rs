@@ -48,6 +48,8 @@ impl Claim {
             | Command::SetByPath(_)
             | Command::AddTopic(_)
             | Command::SetTopic(_)
+            | Command::SetOrAdd(_)
+            | Command::PatchTopic(_)
             | Command::Transact(_)
             | Command::OpenStream(_)
             | Command::AppendEvent(_)

@@ -79,10 +79,14 @@ pub fn large_constraint_work(
     }
 }
 
-/// The estimated work of the constraints, removal policies and steps of a write. Only its host uses it, to take turns.
+/// The estimated work of the constraints, patches, removal policies and steps of a write. Only its host uses it, to take turns.
 pub fn writing_work(command: &Command, value_bytes: impl Fn(&TopicPath) -> usize) -> usize {
     /// Each segment of a step's path is looked up in several indexes.
     const PATH_BYTE_WORK: usize = 64;
+    let of_patch = match command {
+        Command::PatchTopic(patch) => patch.work(value_bytes(&patch.path)),
+        _ => 0,
+    };
     let of_topics = match command.target() {
         Target::Path(path, access) => {
             let constraint = access.constraint().filter(|it| it.work(1) > 0);
@@ -93,7 +97,7 @@ pub fn writing_work(command: &Command, value_bytes: impl Fn(&TopicPath) -> usize
         })),
         _ => return 0,
     };
-    of_topics.saturating_add(compiling_work(command, Prices::Current))
+    sum([of_topics, of_patch, compiling_work(command, Prices::Current)].into_iter())
 }
 
 /// The work of compiling removal policies.

@@ -2,7 +2,7 @@
 
 use super::Machine;
 use super::budget::is_upkeep;
-use crate::command::Command;
+use crate::command::{Command, SetOrAdd};
 use crate::context::Context;
 use crate::id::SessionId;
 use crate::legacy::fixed_shares;
@@ -51,6 +51,7 @@ impl Machine {
             // The frequent commands take nothing, and a controller's limits do not apply to the sessions that it changes.
             Command::Update(_)
             | Command::SetByPath(_)
+            | Command::SetOrAdd(SetOrAdd { specification: None, .. })
             | Command::PublishMessage(_)
             | Command::RecordReceipts(_)
             | Command::ControlSessions(_) => return None,

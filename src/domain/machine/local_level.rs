@@ -1,4 +1,4 @@
-//! The rules for work in a node's local log.
+//! The rules for work and for values in a node's local log.
 //!
 //! A local log stays at feature level 3, at which it checks no permissions, but it must refuse no more than the cluster does.
 //! It therefore records the cluster's level as the start of a node that is not its member, which raises no level and needs
@@ -33,11 +33,16 @@ impl Machine {
     /// The work that the next command may do, given the state limit before its entry.
     #[inline]
     pub(super) fn work_within(&self, state_limit: Option<StateLimit>) -> Work {
-        let level = match self.is_local_log() {
+        Rules::of(self.level_of_cluster()).work(state_limit.is_some())
+    }
+
+    /// The cluster's feature level, as far as this log has recorded it.
+    #[inline]
+    pub(super) fn level_of_cluster(&self) -> FeatureLevel {
+        match self.is_local_log() {
             true => self.configuration.run(CLUSTER).feature_level,
             false => self.configuration.feature_level(),
-        };
-        Rules::of(level).work(state_limit.is_some())
+        }
     }
 
     pub(super) fn is_local_log(&self) -> bool {

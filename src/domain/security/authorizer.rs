@@ -6,6 +6,7 @@ use super::permission::{GlobalPermission, PathPermission};
 use super::permission::{Safeguard, Safeguards};
 use super::rights::{Rights, group_of};
 use super::script::quoted;
+use crate::constraint::Constraint;
 use crate::id::TopicId;
 use crate::selector::{Selector, SelectorKind};
 use crate::session::locks::{AUTHENTICATOR, WRITER};
@@ -58,6 +59,12 @@ pub fn may_remove(topic: &TopicInfo, rights: &Rights, principal: &str) -> bool {
     rights.may(PathPermission::ModifyTopic, topic.path.as_str())
         || !topic.owner_needs_permission
             && topic.specification.owner().is_some_and(|owner| owner == principal)
+}
+
+/// Whether a write under this constraint may ask to add its topic: the rights allow that, or the constraint rules it out.
+#[must_use]
+pub fn may_add(rights: &Rights, path: &TopicPath, constraint: &Constraint) -> bool {
+    rights.may(PathPermission::ModifyTopic, path.as_str()) || constraint.needs_topic()
 }
 
 fn may_globally(rights: &Rights, permission: GlobalPermission) -> Result<(), Denied> {
@@ -131,6 +138,19 @@ impl Authorizer<'_> {
     pub(crate) fn updates_at(&self, path: &TopicPath) -> Result<(), Denied> {
         let permitted = self.may(PathPermission::UpdateTopic, path.as_str());
         permitted.or_else(|denied| if self.owns(path) { Ok(()) } else { Err(denied) })
+    }
+
+    /// In this order, so that a session without permissions does not learn whether the topic exists.
+    pub(crate) fn sets_or_adds(
+        &self,
+        path: &TopicPath,
+        constraint: &Constraint,
+    ) -> Result<(), Denied> {
+        self.updates_at(path)?;
+        match may_add(self.rights, path, constraint) || self.topics.at(path).is_some() {
+            true => Ok(()),
+            false => Err(Denied::Path(PathPermission::ModifyTopic, path.to_string())),
+        }
     }
 
     /// Checks an edit of an event of a time series. An event that this node has not applied yet counts as the session's own.

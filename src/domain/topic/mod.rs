@@ -1,5 +1,6 @@
 //! Topics: paths, specifications and values.
 
+pub(crate) mod conversion;
 pub mod info;
 pub mod json;
 pub mod message;

@@ -22,7 +22,7 @@ use super::specification::TopicType;
 use crate::limits;
 
 /// The bits of the flags that hold the value type.
-const FLAGS_TYPE: u8 = 0b0000_0111;
+pub(crate) const FLAGS_TYPE: u8 = 0b0000_0111;
 /// The bit of the flags that marks a null value.
 const FLAGS_NULL: u8 = 0b0000_1000;
 

@@ -32,7 +32,7 @@ mod tests;
 mod timing;
 
 pub use self::explain::{Claimant, Explanation, Made, Preview, PreviewedTopic, preview};
-pub use self::map::Missing;
+pub use self::map::{JsonPatch, Missing, PatchFailure};
 pub use self::parse::ViewError;
 pub use self::specification::ViewSpecification;
 pub use self::table::{View, ViewDefinition, ViewTable};

@@ -14,6 +14,7 @@ use quorate_domain::id::{SessionId, TopicId};
 use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
 use quorate_domain::outcome::Rejection;
 use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
 
 /// The room for topics of unanswered requests that an idle connection keeps.
 const IDLE_TOPICS: usize = 4;
@@ -55,17 +56,28 @@ pub(crate) struct RequestWindow {
 /// The topic of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NamedTopic {
-    Id(TopicId),
-    Path(TopicPath),
+    Id(TopicId, TopicType),
+    /// With the type of the value that is written, if there is one.
+    Path(TopicPath, Option<TopicType>),
 }
 
 impl NamedTopic {
     /// None if the command does not name one topic.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         match command.target() {
-            Target::Id(id, _) => Some(Self::Id(id)),
-            Target::Path(path, _) => Some(Self::Path(path.clone())),
+            Target::Id(id, value) => Some(Self::Id(id, value.value_type)),
+            Target::Path(path, access) => {
+                Some(Self::Path(path.clone(), access.value().map(|it| it.value_type)))
+            }
             Target::Selector(_) | Target::Copies(_) | Target::Steps(_) | Target::Nothing => None,
+        }
+    }
+
+    /// The type of the value that is written.
+    pub(crate) fn value_type(&self) -> Option<TopicType> {
+        match *self {
+            Self::Id(_, value_type) => Some(value_type),
+            Self::Path(_, value_type) => value_type,
         }
     }
 }
@@ -85,6 +97,8 @@ pub(crate) enum Note {
     Explained(Rejection, String),
     /// It is this encoded transaction, which has the path of a step that fails.
     Transaction(Bytes),
+    /// It applies this JSON patch, which has the operation that fails.
+    Patch(Bytes),
 }
 
 /// Topics that a command selects, for handlers of missing topics.

@@ -4,6 +4,7 @@
 //! kind 1 (update)          flags u8 · topic id u64 · value
 //! kind 2 (stream update)   flags u8 · topic id u64 · stream id u64 · value
 //! kind 3 (set by path)     flags u8 · path length u16 · path · value
+//! kind 6 (set or add)      as kind 3
 //! flags = value type (bits 0–2) · null (bit 3) · always (bit 4) · transient (bit 5) · headers (bit 6) · rest zero
 //! with headers: length u16 · CBOR map, before the value
 //! ```
@@ -20,6 +21,7 @@ use quorate_model::topic::update_options::UpdateOptions;
 const UPDATE: u8 = 1;
 const STREAM_UPDATE: u8 = 2;
 const SET_BY_PATH: u8 = 3;
+const SET_OR_ADD: u8 = 6;
 const NULL: u8 = 1 << 3;
 
 /// The target of an update.
@@ -89,6 +91,13 @@ pub fn put_record_with(
     }
     options.put(buffer);
     buffer.put_slice(value.unwrap_or_default());
+}
+
+/// Makes a record for a [`Target::Path`] add its topic if that is missing. `record` begins with the record.
+pub fn add_if_missing(record: &mut [u8]) {
+    if let [kind @ SET_BY_PATH, ..] = record {
+        *kind = SET_OR_ADD;
+    }
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use super::read::metrics::MetricCollector;
 use super::read::remotes::WireRemote;
 use super::read::requests::HandlerPurpose;
 use super::read::session_trees::MappingRow;
-use super::topic::{ConstraintNode, WireSpecification, WireValue};
+use super::topic::{ConstraintNode, WireAddition, WireSpecification, WireValue};
 use quorate_model::id::SessionId;
 use quorate_model::limits;
 use quorate_model::work_queue::{QueueAction, QueueOptions, Settlement};
@@ -68,6 +68,9 @@ pub enum ClientCommand {
         /// The new value.
         #[n(3)]
         value: WireValue,
+        /// Add the topic if it is missing. Unlike `specification`, it requires nothing of an existing topic.
+        #[n(4)]
+        add: Option<WireAddition>,
     },
     /// Open an update stream. Answered with its identifier and the topic's.
     #[n(3)]
@@ -384,6 +387,26 @@ pub enum ClientCommand {
         #[cbor(n(2), default)]
         #[cfg_attr(feature = "server", serde(default))]
         max: u16,
+    },
+    /// Apply a JSON patch (RFC 6902) to a topic's value, completely or not at all. Answered with the topic's identifier.
+    #[n(43)]
+    #[cbor(map)]
+    PatchTopic {
+        /// The path of the topic.
+        #[n(0)]
+        path: String,
+        /// The array of operations, as JSON.
+        #[cbor(n(1), with = "cbor::blob")]
+        #[cfg_attr(feature = "server", serde(with = "crate::json::values::inline"))]
+        patch: Bytes,
+        /// In prefix order; empty always holds.
+        #[cbor(
+            n(2),
+            default,
+            decode_with = "cbor::list::<_, _, { limits::CONSTRAINT_NODES_MAX }>"
+        )]
+        #[cfg_attr(feature = "server", serde(default))]
+        constraint: Vec<ConstraintNode>,
     },
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use crate::codec::cbor;
-use crate::topic::{ConstraintNode, WireSpecification, WireValue};
+use crate::topic::{ConstraintNode, WireAddition, WireSpecification, WireValue};
 use quorate_model::limits;
 
 /// One step of a transaction.
@@ -43,6 +43,9 @@ pub enum WireAction {
         /// The new value.
         #[n(1)]
         value: WireValue,
+        /// Adds the topic if it is missing. Unlike `specification`, it requires nothing of an existing topic.
+        #[n(2)]
+        add: Option<WireAddition>,
     },
     /// Removes the topic if it exists. The topics below it stay.
     #[n(2)]

@@ -251,7 +251,8 @@ impl<'a> Fields<'a> {
                 let properties = self.properties.unwrap_or_default();
                 let specification = WireSpecification { topic_type: topic_type.code(), properties };
                 let specification = self.create.unwrap_or(true).then_some(specification);
-                WireAction::Set { specification, value: typed("value", value, topic_type)? }
+                let value = typed("value", value, topic_type)?;
+                WireAction::Set { specification, value, add: None }
             }
             None if self.remove.is_some() => WireAction::Remove,
             None if self.done.is_some() => WireAction::Done,

@@ -2,7 +2,7 @@
 //!
 //! | method and path | what |
 //! |---|---|
-//! | `GET`, `PUT`, `DELETE /v1/topics/{path}` | one topic |
+//! | `GET`, `PUT`, `PATCH`, `DELETE /v1/topics/{path}` | one topic |
 //! | `POST /v1/topics/{path}` | a message that is not stored |
 //! | `GET`, `DELETE /v1/topics?select=…` | many |
 //! | `POST /v1/updates` | many values, a line for each |
@@ -62,7 +62,11 @@ pub(crate) fn routes() -> Router<Arc<WebContext>> {
         .route("/v1/topics", get(topics::fetch).delete(topics::remove))
         .route(
             "/v1/topics/{*path}",
-            get(topic::fetch).put(topic::write).post(topic::write).delete(topic::remove),
+            get(topic::fetch)
+                .put(topic::write)
+                .patch(topic::write)
+                .post(topic::write)
+                .delete(topic::remove),
         )
         .route("/v1/updates", post(updates::apply))
         .route("/v1/transactions", post(transactions::apply))

@@ -1,4 +1,4 @@
-//! One topic: `GET`, `PUT`, `POST` and `DELETE /v1/topics/{path}`.
+//! One topic: `GET`, `PUT`, `PATCH`, `POST` and `DELETE /v1/topics/{path}`.
 
 use std::pin::pin;
 use std::str::FromStr as _;
@@ -22,6 +22,8 @@ use crate::rest::value::{self, Claim, content_type, of_body, text_of, to_body};
 use crate::rest::{TOPICS, json, paced, whole};
 use quorate_domain::id::Index;
 use quorate_domain::limits::{self, VALUE_BYTES_MAX};
+use quorate_domain::security::authorizer::Denied;
+use quorate_domain::security::permission::PathPermission;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::work_queue::{AT_HEADER, DELAY_HEADER};
@@ -85,7 +87,8 @@ pub(super) async fn fetch(
     Ok((tag, known, cached, form, paced(&requester, body, held)).into_response())
 }
 
-/// `PUT` sets the value, and adds the topic if it is missing. `POST` publishes the value as a message.
+/// `PUT` sets the value, and adds the topic if it is missing. `PATCH` applies a JSON patch. `POST` publishes the value as a
+/// message.
 pub(super) async fn write(
     method: Method,
     mut requester: Requester,
@@ -100,7 +103,8 @@ pub(super) async fn write(
         let text = "a value cannot be set in parts: send the whole value, without Content-Range";
         return Err(Problem::new(ErrorCode::IncompatibleValue, text));
     }
-    let parameters = Parameters::read(uri.query(), &["type"])?;
+    let known: &[&str] = if method == Method::PATCH { &[] } else { &["type"] };
+    let parameters = Parameters::read(uri.query(), known)?;
     let named = parameters.one::<String>("type")?.map(|name| topic_type(&name)).transpose()?;
     let claim = Claim::of(named, &headers);
     let in_memory = connection.take_body(&body)?;
@@ -121,8 +125,12 @@ pub(super) async fn write(
             turns.run(pin!(publish(&mut requester, &path, &headers, claim, body, room))).await;
         return Ok(applied(&published.or_else(|refused| first_answer(&requester, refused))?));
     }
-    let outcome =
-        turns.run(pin!(set_as_it_is(&mut requester, &path, &headers, claim, body, room))).await;
+    let outcome = if method == Method::PATCH {
+        let patched = turns.run(pin!(patch(&mut requester, &path, &headers, body, room))).await;
+        patched.map(|answer| (answer, false))
+    } else {
+        turns.run(pin!(set_as_it_is(&mut requester, &path, &headers, claim, body, room))).await
+    };
     let (answer, is_exact) =
         match outcome.or_else(|it| first_answer(&requester, it).map(|first| (first, false))) {
             Err(refused) if refused.code == ErrorCode::UnsatisfiedConstraint => {
@@ -196,8 +204,21 @@ async fn publish(
         .await
 }
 
-/// Sets a topic by what this node knows of it, and again if it was added or removed meanwhile. Also says whether readers get
-/// the very bytes of the body.
+async fn patch(
+    requester: &mut Requester,
+    path: &TopicPath,
+    headers: &HeaderMap,
+    patch: Bytes,
+    room: Option<ValueRoom>,
+) -> Result<CommandAnswer, Problem> {
+    check_charset(headers, &patch)?;
+    let Condition { constraint, .. } = condition(headers)?;
+    let command = ClientCommand::PatchTopic { path: path.to_string(), patch, constraint };
+    requester.command(&command, room).await
+}
+
+/// Sets a topic. How a text is read depends on the topic's type, so it is read again if this node knew another one. Also says
+/// whether readers get the very bytes of the body.
 async fn set_as_it_is(
     requester: &mut Requester,
     path: &TopicPath,
@@ -222,22 +243,31 @@ async fn set_as_it_is(
         }
         let bytes = of_body(topic_type, body.clone())?;
         let is_exact = to_body(Some(topic_type), bytes.clone()) == body;
-        let is_there = existing.is_some();
-        let command = value::set(path, is_there, condition.clone(), topic_type, Some(bytes));
+        let adds = !condition.exists && claim.resolve(None) == Ok(topic_type);
+        let command = value::set(path, adds, condition.clone(), topic_type, Some(bytes));
         let refused = match requester.command(&command, room.clone()).await {
-            Ok(answer) => return Ok((answer, is_exact)),
+            Ok(answer) => {
+                let is_converted = requester.type_at(path).is_some_and(|it| it != topic_type);
+                return Ok((answer, is_exact && !is_converted));
+            }
             Err(refused) => refused,
         };
-        let is_other_now = match refused.code {
-            ErrorCode::NoSuchTopic => is_there,
-            ErrorCode::ExistsMismatch => !is_there,
-            _ => false,
-        };
+        let may_be_stale = matches!(
+            refused.code,
+            ErrorCode::NoSuchTopic | ErrorCode::ExistsMismatch | ErrorCode::IncompatibleValue
+        );
         if refused.code == ErrorCode::NoSuchTopic && condition.exists {
             return Err(Problem::of(ErrorCode::UnsatisfiedConstraint));
         }
-        if !is_other_now || attempt == ATTEMPTS_MAX {
-            return Err(refused);
+        if !may_be_stale || requester.type_at(path) == existing || attempt == ATTEMPTS_MAX {
+            // Clients of HTTP expect the status 403 when they may not create a resource.
+            let denied = Denied::Path(PathPermission::ModifyTopic, path.to_string());
+            return Err(
+                match refused.code == ErrorCode::NoSuchTopic && adds && existing.is_none() {
+                    true => Problem::new(ErrorCode::PermissionDenied, denied),
+                    false => refused,
+                },
+            );
         }
         attempt += 1;
     }

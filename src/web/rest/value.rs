@@ -1,7 +1,5 @@
 //! Values of topics as bodies of requests and answers.
 
-use std::collections::BTreeMap;
-
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 
@@ -12,7 +10,7 @@ use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::value;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
-use quorate_protocol::topic::{WireSpecification, WireValue};
+use quorate_protocol::topic::{WireAddition, WireValue};
 
 /// What a request says of the type of its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,10 +44,10 @@ impl Claim {
         }
     }
 
-    /// The type of a value for a topic that has a type, or for a new one.
+    /// The type of a value for a topic that has a type, or for a new one. The node converts a value that fits another type.
     ///
     /// # Errors
-    /// [`Problem`]: the topic has another type, or nobody knows which a new one should have.
+    /// [`Problem`]: the topic has a type that no such value fits, or nobody knows which a new one should have.
     pub(super) fn resolve(self, existing: Option<TopicType>) -> Result<TopicType, Problem> {
         let is_text = |topic_type| {
             matches!(topic_type, TopicType::String | TopicType::Int64 | TopicType::Double)
@@ -57,12 +55,15 @@ impl Claim {
         match (self, existing) {
             (Self::Exactly(claimed), None) => Ok(claimed),
             (Self::Exactly(claimed), Some(existing)) if claimed == existing => Ok(existing),
+            (Self::Exactly(claimed), Some(existing))
+                if ![claimed, existing].contains(&TopicType::Binary) =>
+            {
+                Ok(claimed)
+            }
             (Self::Text, None) => Ok(TopicType::String),
             (Self::Text, Some(existing)) if is_text(existing) => Ok(existing),
-            (Self::Exactly(_) | Self::Text, Some(existing)) => {
-                let text = format!("the topic has the type {existing}");
-                Err(Problem::new(ErrorCode::ExistsMismatch, text))
-            }
+            // Text is no JSON string here: browsers send a JSON document as text/plain unless they are given another type.
+            (Self::Exactly(_) | Self::Text, Some(existing)) => Err(other_type(existing)),
             (Self::Form, None) => {
                 let text = "the type of the new topic is unknown: send a Content-Type such as application/json, or \
                      add ?type=json";
@@ -73,6 +74,11 @@ impl Claim {
             (Self::Form | Self::Nothing, Some(existing)) => Ok(existing),
         }
     }
+}
+
+/// The refusal of a value for a topic of this other type.
+pub(super) fn other_type(existing: TopicType) -> Problem {
+    Problem::new(ErrorCode::ExistsMismatch, format!("the topic has the type {existing}"))
 }
 
 /// The content type of a value as a body.
@@ -118,21 +124,20 @@ pub(super) fn of_body(topic_type: TopicType, body: Bytes) -> Result<Bytes, Probl
     number.map_err(|error| Problem::new(ErrorCode::IncompatibleValue, error))
 }
 
-/// The command that sets a topic, and adds it with this type if it is not there.
+/// The command that sets a topic, and with `adds` adds it if it is missing.
 #[must_use]
 pub(super) fn set(
     path: &TopicPath,
-    is_there: bool,
+    adds: bool,
     condition: Condition,
     topic_type: TopicType,
     bytes: Option<Bytes>,
 ) -> ClientCommand {
     let value_type = topic_type.code();
-    let adds = !is_there && !condition.exists;
-    let new = || WireSpecification { topic_type: value_type, properties: BTreeMap::new() };
     ClientCommand::SetTopic {
         path: path.to_string(),
-        specification: adds.then(new),
+        specification: None,
+        add: adds.then(WireAddition::default),
         constraint: condition.constraint,
         value: WireValue { value_type, bytes },
     }
@@ -154,8 +159,8 @@ mod tests {
     fn the_type_of_a_value_is_found() {
         let types = [None, Some(TopicType::Json), Some(TopicType::Double)];
         for (content_type, expected) in [
-            ("application/json; charset=utf-8", [Some(TopicType::Json), types[1], None]),
-            ("Application/merge-patch+JSON", [Some(TopicType::Json), types[1], None]),
+            ("application/json; charset=utf-8", [types[1]; 3]),
+            ("Application/merge-patch+JSON", [types[1]; 3]),
             ("text/plain", [Some(TopicType::String), None, types[2]]),
             ("application/octet-stream", [Some(TopicType::Binary), None, None]),
             ("application/x-www-form-urlencoded", [None, types[1], types[2]]),
@@ -167,7 +172,7 @@ mod tests {
         assert_eq!(Claim::of(None, &HeaderMap::new()), Claim::Nothing);
         let named = Claim::of(Some(TopicType::Int64), &HeaderMap::new());
         assert_eq!(named.resolve(None), Ok(TopicType::Int64));
-        let refused = named.resolve(Some(TopicType::Json)).unwrap_err();
+        let refused = named.resolve(Some(TopicType::Binary)).unwrap_err();
         assert_eq!(refused.status.as_u16(), 409);
         let refused = claim("application/x-www-form-urlencoded").resolve(None).unwrap_err();
         assert_eq!(refused.status.as_u16(), 415);

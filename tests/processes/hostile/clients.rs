@@ -103,12 +103,14 @@ pub(super) async fn unfit(target: &Target, count: &AtomicU64) {
         },
         ClientCommand::Select { scope: String::new(), selector: "*(".to_owned(), select: true },
         ClientCommand::SetTopic {
+            add: None,
             path: "json".to_owned(),
             specification: None,
             constraint: Vec::new(),
             value: WireValue { value_type: 2, bytes: Some(Bytes::from_static(b"{\"a\":")) },
         },
         ClientCommand::SetTopic {
+            add: None,
             path: "json".to_owned(),
             specification: None,
             constraint: Vec::new(),

@@ -179,6 +179,7 @@ async fn a_refusal_names_its_step_and_discloses_no_value() {
         (put("missing", "2"), "missing", denied, "UPDATE_TOPIC"),
         (put("blind/a", "2").if_value("1"), "blind/a", denied, "READ_TOPIC"),
         (put("blind/new", "2"), "blind/new", denied, "MODIFY_TOPIC"),
+        (Step::set("blind/new", 2), "blind/new", ErrorCode::NoSuchTopic, "MODIFY_TOPIC"),
         (Step::remove("blind/a"), "blind/a", denied, "MODIFY_TOPIC"),
         (put("own/a/b", "2"), "own/a/b", ErrorCode::QuotaExceeded, "own/a is limited"),
         (Step::set("own/b", 2).without_adding(), "own/b", ErrorCode::NoSuchTopic, "step 2 (own/b)"),

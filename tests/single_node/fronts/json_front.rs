@@ -204,6 +204,7 @@ fn request(line: &str) -> SessionEvent {
         None => {
             let topic_type = TopicType::String.code();
             ClientCommand::SetTopic {
+                add: None,
                 path: text("set").unwrap(),
                 specification: Some(WireSpecification { topic_type, properties: BTreeMap::new() }),
                 constraint: Vec::new(),

@@ -61,6 +61,8 @@ fn rejections_are_wire_error_codes() {
         (R::StaleRoles, ErrorCode::StaleRoles),
         (R::KeyReused, ErrorCode::KeyReused),
         (R::TooManyKeys, ErrorCode::TooManyKeys),
+        (R::InvalidPatch, ErrorCode::InvalidPatch),
+        (R::PatchFailed, ErrorCode::PatchFailed),
         (R::Gap, ErrorCode::Gap),
         (R::Forgotten, ErrorCode::Forgotten),
         (R::WrongSecret, ErrorCode::WrongSecret),

@@ -204,7 +204,7 @@ async fn requests_that_nothing_answers_get_a_problem_too() {
     let web = Web::of(&node).await;
     for (request, status, text) in [
         ("GET /v1/topic", 404, "/v1/topic"),
-        ("PATCH /v1/topics/a", 405, "PATCH"),
+        ("TRACE /v1/topics/a", 405, "TRACE"),
         ("PUT /client/quorate.mjs", 405, "PUT"),
         ("GET /v1/ws", 400, "upgrade"),
     ] {
@@ -233,15 +233,36 @@ async fn types_come_from_the_request_or_the_topic() {
     assert_eq!(put("count", form, "6\n").await, 200);
     assert_eq!(put("count", text, "7").await, 200);
     assert_eq!(put("count", text, "seven").await, 400);
-    assert_eq!(put("count", "Content-Type: application/json", "8").await, 409);
+    assert_eq!(put("count", "Content-Type: application/json", "8").await, 200);
+    assert_eq!(put("count", "Content-Type: application/json", "8.5").await, 400);
+    assert_eq!(put("count", "Content-Type: application/octet-stream", "12345678").await, 409);
     let read = web.ask("GET /v1/topics/count", "").await;
-    assert_eq!((&*read.body, read.header("quorate-type")), ("7", "int64"));
+    assert_eq!((&*read.body, read.header("quorate-type")), ("8", "int64"));
     assert_eq!(put("a%20b/%C3%A4", text, "x").await, 201);
     assert_eq!(put("a%2Fb", text, "x").await, 201);
     assert_eq!(web.ask("GET /v1/topics/a/b", "").await.body, "x");
     assert_eq!(put("count?typ=json", text, "x").await, 400);
     let client = node.client().await;
     assert!(soon(client.get(&path("a b/ä"))).await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_patch_changes_parts_of_a_value_once() {
+    let node = Node::start().await;
+    let web = Web::of(&node).await;
+    let patch = async |header: &str, body: &str| {
+        web.ask_with("PATCH /v1/topics/a", &[ADMIN, header], body).await.status
+    };
+    let append = r#"[{"op":"add","path":"/-","value":1.10}]"#;
+    assert_eq!(patch("", append).await, 404);
+    assert_eq!(web.put("a", "", "[]").await.status, 201);
+    for _ in 0..2 {
+        assert_eq!(patch("Idempotency-Key: k", append).await, 200);
+    }
+    assert_eq!(patch("If-Match: \"1.0\"", append).await, 412);
+    assert_eq!(patch("", r#"[{"op":"remove","path":"/1"}]"#).await, 409);
+    assert_eq!(patch("", r#"{"merged":1}"#).await, 400);
+    assert_eq!(web.ask("GET /v1/topics/a", "").await.body, "[1.10]");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -111,6 +111,8 @@ scenarios! {
     mappings::mappings_have_authors, 9: [true; 5] => [true, false, true, false, false];
     views::full_view_queue_refuses, 9: (None, false) => (Some(Rejection::Overloaded), true);
     views::views_keep_order_of_values, 9: ["stored"] => ["message", "stored"];
+    topics::fitting_values_are_converted, 9:
+        [Some(Rejection::IncompatibleValue), Some(Rejection::UnsatisfiedConstraint)] => [None, None];
 }
 
 #[test]

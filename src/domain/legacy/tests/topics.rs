@@ -1,8 +1,9 @@
 //! Scenarios of updates, time series and removal policies.
 
 use super::refusal;
-use crate::apply::fixture::{Fixture, ONE, TWO, path, plain, set, string, update, with};
-use crate::command::{AppendEvent, Command, NoteRemovals, RequestKey, Select};
+use crate::apply::fixture::{Fixture, ONE, TWO, json, path, plain, set, string, update, with};
+use crate::command::{AppendEvent, Command, NoteRemovals, RequestKey, Select, SetTopic};
+use crate::constraint::Constraint;
 use crate::id::SessionId;
 use crate::outcome::Rejection;
 use crate::topic::specification::TopicType;
@@ -69,4 +70,13 @@ pub(super) fn accepts_request_keys(fixture: &mut Fixture) -> Option<Rejection> {
 fn has_author(fixture: &mut Fixture, policy: &str) -> bool {
     let topic = fixture.add("a", with(TopicType::String, &[("REMOVAL", policy)]));
     fixture.machine.topics().removals().get(topic).unwrap().author.is_some()
+}
+
+/// Sets a `string` topic to a JSON string, and then under the condition that it has a JSON string.
+pub(super) fn fitting_values_are_converted(fixture: &mut Fixture) -> [Option<Rejection>; 2] {
+    let topic = fixture.add("a", plain(TopicType::String));
+    fixture.must(ONE, update(topic, "open"));
+    let constraint = Constraint::value_is(TopicType::Json, "\"open\"".into()).unwrap();
+    let checked = SetTopic { path: path("a"), specification: None, constraint, value: string("x") };
+    [set("a", json("\"open\"")), Command::SetTopic(checked)].map(|it| fixture.attempt(ONE, it))
 }

@@ -19,7 +19,8 @@ use crate::command::{Command, DeriveTopics, RequestKey, Sender, SetWill};
 use crate::context::{Context, Effects};
 use crate::effect::Event;
 use crate::id::{Index, SessionId};
-use crate::legacy::keep_former_rights;
+use crate::legacy::{Rules, keep_former_rights};
+use crate::limits::VALUE_BYTES_MAX;
 use crate::node::capacity::StateLimit;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::Authorizer;
@@ -40,8 +41,17 @@ impl Machine {
         let LogClock { log_time_ms, wall_time_ms, .. } = self.clock;
         let rules = self.configuration.rules();
         let work = self.work_within(state_limit);
-        let context =
-            Context { index, origin, log_time_ms, wall_time_ms, rules, state_limit, work };
+        let converts = Rules::of(self.level_of_cluster()).fitting_values_are_converted;
+        let context = Context {
+            index,
+            origin,
+            log_time_ms,
+            wall_time_ms,
+            rules,
+            state_limit,
+            work,
+            converts,
+        };
         if origin.session == SessionId::CLUSTER {
             return (index, self.execute(&context, proposal, None, events));
         }
@@ -120,7 +130,7 @@ impl Machine {
             None => Command::decode(proposal.command.clone()).map_err(|error| error.rejection())?,
         };
         if command.feature_level() > self.configuration.feature_level()
-            && !self.is_capacity_of_local_log(&command)
+            && !self.is_of_local_log(&command)
         {
             // As the members decide that cannot read it. Their hosts have refused it before.
             return Err(Rejection::Undecodable);
@@ -141,10 +151,17 @@ impl Machine {
         Ok(command)
     }
 
-    /// A node's local log stays at feature level 3, at which it checks no permissions, but its state needs a limit too. No
-    /// other node reads that log, so it may contain this one command of a higher level.
-    fn is_capacity_of_local_log(&self, command: &Command) -> bool {
-        self.is_local_log() && matches!(command, Command::SetCapacity(_))
+    /// A node's local log stays at feature level 3, at which it checks no permissions, but its state needs a limit too, and
+    /// its topics are written like all others. No other node reads that log, so it may contain these commands of higher levels.
+    fn is_of_local_log(&self, command: &Command) -> bool {
+        self.is_local_log()
+            && match command {
+                Command::SetCapacity(_) => true,
+                Command::SetOrAdd(_) | Command::PatchTopic(_) => {
+                    command.feature_level() <= self.level_of_cluster()
+                }
+                _ => false,
+            }
     }
 
     /// Applies a command again without the abandoned locks that have refused it. Nothing changes unless it succeeds.
@@ -165,7 +182,8 @@ impl Machine {
         if !end_holders(&command, topics, sessions, security, rights, context, effects) {
             return None;
         }
-        let decision = trial.apply_for_views(command, proposal.command.len(), context, effects);
+        let bytes = size_of_write(&command, proposal);
+        let decision = trial.apply_for_views(command, bytes, context, effects);
         let outcome = decision.ok().filter(|outcome| !outcome.is_rejected());
         match outcome {
             Some(_) => *self = trial,
@@ -204,8 +222,8 @@ impl Machine {
         };
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
         let superseded = superseded_wills(&self.sessions, &command, &self.topics, context);
-        let mut decision =
-            self.apply_for_views(command, proposal.command.len(), context, &mut effects);
+        let bytes = size_of_write(&command, proposal);
+        let mut decision = self.apply_for_views(command, bytes, context, &mut effects);
         if matches!(
             decision,
             Err(Rejection::ExclusiveWriter | Rejection::OverlappingWriter)
@@ -260,5 +278,13 @@ impl Machine {
             self.configuration.audit_mut().push(context.index, context.wall_time_ms, note);
         }
         decision.unwrap_or_else(Outcome::Rejected)
+    }
+}
+
+/// The length from which the limits estimate what a command adds. A short patch can publish a value of any size.
+fn size_of_write(command: &Command, proposal: &Proposal) -> usize {
+    match command {
+        Command::PatchTopic(_) => VALUE_BYTES_MAX,
+        _ => proposal.command.len(),
     }
 }

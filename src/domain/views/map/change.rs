@@ -14,6 +14,9 @@ use crate::views::specification::{
     PatchOperation, Process, Relation, Transformation, ViewSpecification,
 };
 
+/// Why a change fails whose result would be over the limits.
+pub(super) const TOO_LARGE: &str = "it becomes too large or too deep";
+
 /// The text of a value after all changes; `text` itself if the view makes none.
 pub(super) fn changed<'a>(
     view: &ViewSpecification,
@@ -85,7 +88,7 @@ fn failed(what: &str, pointer: &Pointer) -> Missing {
 }
 
 /// Copies of copies grow exponentially.
-fn bounded(value: &Tree<'_>, work: &Work) -> Result<(), Missing> {
+pub(super) fn bounded(value: &Tree<'_>, work: &Work) -> Result<(), Missing> {
     fits(value, 0, work)
 }
 
@@ -96,7 +99,7 @@ fn fits(value: &Tree<'_>, above: usize, work: &Work) -> Result<(), Missing> {
     work.add(bytes)?;
     match bytes <= 2 * VALUE_BYTES_MAX && above + levels <= JSON_DEPTH_MAX {
         true => Ok(()),
-        false => Err(Missing::Failed("it becomes too large or too deep".to_owned())),
+        false => Err(Missing::Failed(TOO_LARGE.to_owned())),
     }
 }
 
@@ -111,52 +114,59 @@ fn patched<'a>(
     work: &Work,
 ) -> Result<Tree<'a>, Missing> {
     for operation in operations {
-        match operation {
-            PatchOperation::Add(place, _)
-            | PatchOperation::Remove(place)
-            | PatchOperation::Copy { to: place, .. } => work.add_place(&value, place)?,
-            PatchOperation::Move { from, to } => {
-                work.add_place(&value, from)?;
-                work.add_place(&value, to)?;
-            }
-            PatchOperation::Replace(..) | PatchOperation::Test(..) => {}
-        }
-        let (is_done, pointer) = match operation {
-            PatchOperation::Add(to, constant) => {
-                fits(constant, levels_above(to), work)?;
-                (value.insert(to, constant.clone()), to)
-            }
-            PatchOperation::Remove(from) => (value.remove(from).is_some(), from),
-            PatchOperation::Replace(to, constant) => {
-                fits(constant, levels_above(to), work)?;
-                (value.find(to).is_some() && value.set(to, constant.clone()), to)
-            }
-            PatchOperation::Move { from, to } => {
-                let moved = value.remove(from);
-                let moved = moved.ok_or_else(|| failed("there is nothing to move at", from))?;
-                fits(&moved, levels_above(to), work)?;
-                (value.insert(to, moved), to)
-            }
-            PatchOperation::Copy { from, to } => {
-                let copied = value.find(from);
-                let copied = copied.ok_or_else(|| failed("there is nothing to copy at", from))?;
-                fits(copied, levels_above(to), work)?;
-                work.add_copy(copied)?;
-                let copied = copied.clone();
-                let is_done = value.insert(to, copied);
-                bounded(&value, work)?;
-                (is_done, to)
-            }
-            PatchOperation::Test(part, expected) => {
-                (value.find(part).is_some_and(|found| is_same(found, expected, work)), part)
-            }
-        };
-        if !is_done {
-            return Err(failed("the patch fails at", pointer));
-        }
+        operate(operation, &mut value, work)?;
     }
     bounded(&value, work)?;
     Ok(value)
+}
+
+/// Carries out one operation of a patch.
+pub(super) fn operate<'a>(
+    operation: &'a PatchOperation,
+    value: &mut Tree<'a>,
+    work: &Work,
+) -> Result<(), Missing> {
+    match operation {
+        PatchOperation::Add(place, _)
+        | PatchOperation::Remove(place)
+        | PatchOperation::Copy { to: place, .. } => work.add_place(value, place)?,
+        PatchOperation::Move { from, to } => {
+            work.add_place(value, from)?;
+            work.add_place(value, to)?;
+        }
+        PatchOperation::Replace(..) | PatchOperation::Test(..) => {}
+    }
+    let (is_done, pointer) = match operation {
+        PatchOperation::Add(to, constant) => {
+            fits(constant, levels_above(to), work)?;
+            (value.insert(to, constant.clone()), to)
+        }
+        PatchOperation::Remove(from) => (value.remove(from).is_some(), from),
+        PatchOperation::Replace(to, constant) => {
+            fits(constant, levels_above(to), work)?;
+            (value.find(to).is_some() && value.set(to, constant.clone()), to)
+        }
+        PatchOperation::Move { from, to } => {
+            let moved = value.remove(from);
+            let moved = moved.ok_or_else(|| failed("there is nothing to move at", from))?;
+            fits(&moved, levels_above(to), work)?;
+            (value.insert(to, moved), to)
+        }
+        PatchOperation::Copy { from, to } => {
+            let copied = value.find(from);
+            let copied = copied.ok_or_else(|| failed("there is nothing to copy at", from))?;
+            fits(copied, levels_above(to), work)?;
+            work.add_copy(copied)?;
+            let copied = copied.clone();
+            let is_done = value.insert(to, copied);
+            bounded(value, work)?;
+            (is_done, to)
+        }
+        PatchOperation::Test(part, expected) => {
+            (value.find(part).is_some_and(|found| is_same(found, expected, work)), part)
+        }
+    };
+    if is_done { Ok(()) } else { Err(failed("the patch fails at", pointer)) }
 }
 
 /// Equality as of JSON patches: numbers by their value, members in any order. Each is looked for among all others, which

@@ -2,6 +2,7 @@
 
 mod change;
 mod convert;
+mod json_patch;
 mod paths;
 
 use std::borrow::Cow;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 
 use self::change::changed;
 use self::convert::convert;
+pub use self::json_patch::{JsonPatch, PatchFailure};
 use self::paths::{Branch, branches};
 use super::specification::ViewSpecification;
 use crate::limits;

@@ -6,6 +6,7 @@ mod reader;
 mod template;
 
 use self::options::options;
+pub(super) use self::process::patch_operation;
 use self::process::{Steps, constant, patch, process};
 pub use self::reader::ViewError;
 use self::reader::{Parsed, Reader, ViewReader as _, is_letter, with_what_is_there};

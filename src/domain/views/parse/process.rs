@@ -55,7 +55,7 @@ pub(super) fn patch(reader: &mut Reader<'_>, steps: &mut Steps) -> Parsed<Vec<Pa
     Ok(read)
 }
 
-fn patch_operation(operation: &Tree<'_>) -> Result<PatchOperation, String> {
+pub(in crate::views) fn patch_operation(operation: &Tree<'_>) -> Result<PatchOperation, String> {
     let pointer = |name: &str| -> Result<Pointer, String> {
         let Some(Tree::String(text)) = member(operation, name) else {
             return Err(format!("an operation of the patch has no text {name}"));

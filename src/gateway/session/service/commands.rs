@@ -13,15 +13,21 @@ use crate::session::local_log::SessionCommands;
 use crate::session::refusal::{self, Answer, RETRY_MS};
 use crate::session::registry::Ending;
 use crate::session::request::locks;
-use crate::session::request::transaction::path_of_step;
+use crate::session::request::transaction::step_of;
 use crate::session::request::translate::{self, CheckedCommand, InvalidRequest};
 use crate::session::request_window::{Admission, NamedTopic, Note, Selected};
+use quorate_domain::command::step::StepAction;
+use quorate_domain::constraint::Constraint;
 use quorate_domain::id::{Index, LOCAL};
 use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Answered;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::security::authorizer::Denied;
+use quorate_domain::security::permission::PathPermission;
 use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::views::{JsonPatch, PatchFailure};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::Reply;
 use quorate_replication::log_state::{NumberedCommand, Refusal};
@@ -160,10 +166,18 @@ impl Session {
         Err(InvalidRequest::new(ErrorCode::TooManyRequests, text))
     }
 
-    /// All members must be able to read the command. The cluster's level never falls, so the one known here
-    /// is enough.
+    /// The cluster's feature level. It never falls, so it is read again only while it is below `needed`.
+    pub(super) fn level_for(&mut self, needed: FeatureLevel) -> FeatureLevel {
+        if self.feature_level < needed {
+            self.feature_level =
+                self.context.replication.shared_view().configuration().feature_level();
+        }
+        self.feature_level
+    }
+
+    /// All members must be able to read the command.
     fn with_level(
-        &self,
+        &mut self,
         checked: CheckedCommand,
         log: Log,
     ) -> Result<CheckedCommand, InvalidRequest> {
@@ -171,7 +185,11 @@ impl Session {
         if needed <= FeatureLevel::LOCAL {
             return Ok(checked);
         }
-        let cluster = self.context.delivery(log).view().configuration().feature_level();
+        // Of the later commands, a local log takes only the newest writes.
+        let cluster = match log == Log::Node && needed < FeatureLevel::SAFE_DEFAULTS {
+            true => FeatureLevel::LOCAL,
+            false => self.level_for(needed),
+        };
         if needed <= cluster {
             return Ok(checked);
         }
@@ -242,6 +260,12 @@ impl Session {
                     return Ok(());
                 }
             }
+            Some(Note::Patch(patch)) => {
+                if let Some((reason, text)) = explain_patch(&patch, outcome) {
+                    out.push(refused_reply(request, index, refusal::code(reason), text));
+                    return Ok(());
+                }
+            }
             Some(Note::Explained(reason, text)) if *outcome == Outcome::Rejected(reason) => {
                 out.push(refused_reply(request, index, refusal::code(reason), text));
                 return Ok(());
@@ -282,8 +306,10 @@ impl Session {
             _ => {}
         }
         if let &Outcome::Rejected(reason) = outcome
-            && let Some(text) = self
-                .describe_limit(reason, log, || topic.and_then(|topic| self.path_of(topic, log)))
+            && let value_type = topic.as_ref().and_then(NamedTopic::value_type)
+            && let Some(text) = self.describe(reason, log, value_type, || {
+                topic.and_then(|topic| self.path_of(topic, log))
+            })
         {
             out.push(refused_reply(request, index, refusal::code(reason), text));
             return Ok(());
@@ -298,17 +324,22 @@ impl Session {
     /// The answer to an encoded transaction, if one of its steps has failed.
     fn explain_step(&self, command: Bytes, outcome: &Outcome) -> Option<Reply> {
         let &Outcome::StepRejected { step, reason } = outcome else { return None };
-        let path = path_of_step(command, step)?;
+        let failed = step_of(command, step)?;
+        let value_type = match &failed.action {
+            StepAction::Publish { value, .. } => Some(value.value_type),
+            _ => failed.value().map(|value| value.value_type),
+        };
+        let path = failed.path;
         let text = match reason {
             Rejection::TooExpensive => {
                 Some("use fewer steps, or compare versions instead of large values".to_owned())
             }
-            other => {
-                self.describe_limit(other, Log::Cluster, || Some(path.clone())).or_else(|| {
+            other => self.describe(other, Log::Cluster, value_type, || Some(path.clone())).or_else(
+                || {
                     refusal::count(other);
                     other.exceeded().map(|it| it.to_string())
-                })
-            }
+                },
+            ),
         };
         let refused = InvalidRequest::new(refusal::code(reason), text.unwrap_or_default());
         Some(refused.at_step(step, path.as_str()).into_reply())
@@ -316,23 +347,39 @@ impl Session {
 
     fn path_of(&self, topic: NamedTopic, log: Log) -> Option<TopicPath> {
         match topic {
-            NamedTopic::Path(path) => Some(path),
-            NamedTopic::Id(id) => {
+            NamedTopic::Path(path, _) => Some(path),
+            NamedTopic::Id(id, _) => {
                 Some(self.context.delivery(log).view().topic(id)?.info().path.clone())
             }
         }
     }
 
-    /// Names a limit whose value is in the state and not in the rejection. `None` for other rejections, and if the topic or
-    /// its quotas have been removed since.
-    fn describe_limit(
+    /// Names a limit, a type or a permission that is in the state and not in the rejection. `None` for other rejections, and
+    /// if the topic or its quotas have been removed since.
+    fn describe(
         &self,
         reason: Rejection,
         log: Log,
+        value_type: Option<TopicType>,
         path: impl FnOnce() -> Option<TopicPath>,
     ) -> Option<String> {
         let view = || self.context.replication.shared_view();
         match reason {
+            Rejection::IncompatibleValue => {
+                let path = path()?;
+                let own = self.context.delivery(log).shared_view().topic_at(&path)?.topic_type();
+                Some(match value_type {
+                    Some(given) => {
+                        format!("{path} has the type {own}, and this {given} value does not fit it")
+                    }
+                    None => format!("{path} has the type {own}"),
+                })
+            }
+            Rejection::NoSuchTopic if value_type.is_some() => {
+                let path = path().filter(|it| !self.may_add(it, &Constraint::unconstrained()))?;
+                let denied = Denied::Path(PathPermission::ModifyTopic, path.to_string());
+                Some(format!("the topic cannot be added, because {denied}"))
+            }
             Rejection::QuotaExceeded => {
                 metrics::quota_refused();
                 let quotas = view().configuration().security().store().describe_quotas(&path()?);
@@ -350,6 +397,16 @@ impl Session {
             _ => None,
         }
     }
+}
+
+/// Why a patch has failed, if the reason is in the patch.
+fn explain_patch(patch: &[u8], outcome: &Outcome) -> Option<(Rejection, String)> {
+    let failure = match *outcome {
+        Outcome::StepRejected { step, reason } => PatchFailure { operation: Some(step), reason },
+        Outcome::Rejected(reason) => PatchFailure { operation: None, reason },
+        _ => return None,
+    };
+    Some((failure.reason, JsonPatch::parse(patch).ok()?.explain(failure)?))
 }
 
 /// The answer to a command that was refused, with an explanation.

@@ -61,7 +61,9 @@ impl Session {
             }
             // The whole series is hashed again.
             Command::PrependEvents(_) => COMMAND_WORK_MAX,
-            _ if self.entitlement.class == ClientClass::EndUser => {
+            _ if self.entitlement.class == ClientClass::EndUser
+                || matches!(command, Command::PatchTopic(_)) =>
+            {
                 let view = LazyCell::new(|| self.context.delivery(log).view());
                 writing_work(command, |path| view.value_bytes_at(path))
             }
@@ -90,9 +92,10 @@ pub(super) fn priced(command: RequestedCommand) -> (RequestedCommand, usize) {
     (RequestedCommand::Other(asked), work)
 }
 
+/// Whether a command has many steps, as a transaction and a patch do.
 pub(super) fn is_transaction(asked: &ClientCommand) -> bool {
     match asked {
         ClientCommand::Once { command, .. } => is_transaction(command),
-        other => matches!(other, ClientCommand::Transact { .. }),
+        other => matches!(other, ClientCommand::Transact { .. } | ClientCommand::PatchTopic { .. }),
     }
 }

@@ -45,6 +45,7 @@ use crate::session::refusal::{self, SUSPENDED_RETRY_MS};
 use crate::session::request::reads::ReadDone;
 use quorate_domain::id::{Index, SessionId, TopicId};
 use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::entitlement::Entitlement;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::session::handlers::HandlerKind;
@@ -72,6 +73,8 @@ pub struct Session {
     rights: Arc<Rights>,
     /// Topics that it may update by these rights, where they depend on the path.
     permitted: HashSet<TopicId>,
+    /// The cluster's feature level when the session last looked.
+    feature_level: FeatureLevel,
     principal: Arc<str>,
     address: Arc<str>,
     client_id: Option<Arc<str>>,
@@ -148,6 +151,7 @@ impl Session {
             epoch,
             rights,
             permitted: HashSet::default(),
+            feature_level: FeatureLevel::OLDEST,
             principal,
             entitlement,
             slot,

@@ -6,6 +6,7 @@ use super::{RequestedCommand, Session};
 use crate::log::Log;
 use crate::session::request::placement;
 use crate::session::request::transaction::check_each;
+use crate::session::request::translate::additions::Additions;
 use crate::session::request::translate::{self, InvalidRequest, ParsedCommand};
 use quorate_domain::command::Command;
 use quorate_domain::command::authorize::{
@@ -14,11 +15,15 @@ use quorate_domain::command::authorize::{
 use quorate_domain::command::disclosure::authorize_indirect;
 use quorate_domain::command::step::Step;
 use quorate_domain::command::target::Target;
+use quorate_domain::constraint::Constraint;
 use quorate_domain::limits::ClientClass;
 use quorate_domain::limits::READER_TRANSACTION_BYTES_MAX;
 use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::authorizer::may_add;
 use quorate_domain::security::disclosure::Asker;
 use quorate_domain::security::permission::PathPermission;
+use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::tree::TopicTree;
 use quorate_domain::trees::SessionTree;
 use quorate_protocol::ErrorCode;
@@ -73,6 +78,7 @@ impl Session {
         if updated.is_some_and(|topic| Log::of(topic.0) == log && self.permitted.contains(&topic)) {
             return Ok((parsed, Permission::Final));
         }
+        let parsed = self.with_additions(parsed, log);
         let permission = self.permit(&parsed.command, log)?;
         if let (Some(topic), Permission::Final) = (updated, permission)
             && self.rights.decided_everywhere(PathPermission::UpdateTopic).is_none()
@@ -85,6 +91,26 @@ impl Session {
         Ok((parsed, permission))
     }
 
+    /// Adapts a write to the session's permission to add topics, and to the cluster's feature level.
+    fn with_additions(&mut self, parsed: ParsedCommand, log: Log) -> ParsedCommand {
+        if !Additions::concern(&parsed.command) {
+            return parsed;
+        }
+        let is_pinned = self.level_for(FeatureLevel::SAFE_DEFAULTS) < FeatureLevel::SAFE_DEFAULTS;
+        let pinned = is_pinned.then(|| self.context.delivery(log).shared_view());
+        let may_add = |path: &TopicPath, constraint: &Constraint| self.may_add(path, constraint);
+        Additions { may_add: &may_add, pinned: pinned.as_deref() }.adapt(parsed)
+    }
+
+    /// See [`may_add`]. The session may not know its newest rights yet.
+    pub(super) fn may_add(&self, path: &TopicPath, constraint: &Constraint) -> bool {
+        may_add(&self.rights, path, constraint) || {
+            let view = self.context.replication.shared_view();
+            let rights = |record| self.context.credentials.rights.of(&view, record);
+            view.session(self.session).is_some_and(|it| may_add(&rights(it), path, constraint))
+        }
+    }
+
     /// Checks whether the session may send a command to a log.
     fn permit(&self, command: &Command, log: Log) -> Result<Permission, InvalidRequest> {
         let local = self.context.local();
@@ -95,9 +121,12 @@ impl Session {
                 return Ok(Permission::Final);
             }
         }
-        if command.is_update()
-            && self.rights.decided_everywhere(PathPermission::UpdateTopic) == Some(true)
-        {
+        let everywhere = |permission| self.rights.decided_everywhere(permission) == Some(true);
+        let is_update = match command {
+            Command::SetOrAdd(set) => set.is_plain() && everywhere(PathPermission::ModifyTopic),
+            other => other.is_update(),
+        };
+        if is_update && everywhere(PathPermission::UpdateTopic) {
             return Ok(Permission::Final);
         }
         // The session may not know its newest rights yet.
@@ -235,7 +264,6 @@ mod tests {
     use quorate_domain::command::{RemoveTopics, SetByPath, Update};
     use quorate_domain::id::TopicId;
     use quorate_domain::security::rights::Rights;
-    use quorate_domain::topic::path::TopicPath;
     use quorate_domain::topic::specification::TopicType;
     use quorate_domain::topic::value::TypedValue;
 

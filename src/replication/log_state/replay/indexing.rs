@@ -216,6 +216,9 @@ pub(crate) fn posting_keys(record: &Record, post: &mut dyn FnMut(&[u8], u16)) {
         let Ok(command) = Command::decode(record.payload.slice_ref(command)) else { continue };
         match command.target() {
             Target::Path(path, access) if access.value().is_some() => post(&path_key(path), number),
+            Target::Path(path, _) if matches!(command, Command::PatchTopic(_)) => {
+                post(&path_key(path), number)
+            }
             Target::Copies(changes) => {
                 for change in changes {
                     if let RemoteChange::Set { path, options, .. } = change

@@ -28,6 +28,7 @@ pub(super) struct Publication {
     pub(super) topic: TopicName,
     pub(super) value: TypedValue,
     options: UpdateOptions,
+    converts: bool,
 }
 
 impl Publication {
@@ -42,7 +43,7 @@ impl Publication {
             }
         };
         let options = options_of(&command).cloned().unwrap_or_default();
-        Some(Self { topic, value: value.clone(), options })
+        Some(Self { topic, value: value.clone(), options, converts: command.converts_value() })
     }
 
     /// The same with a copy of the value. A slice would keep all that was read with it in memory.
@@ -90,7 +91,10 @@ impl Publication {
     }
 
     fn effect(&self, topic: Arc<TopicInfo>) -> Effect {
-        let (value, headers) = (self.value.bytes.clone(), self.options.headers.clone());
+        let converted =
+            self.converts.then(|| self.value.converted(topic.specification.topic_type()));
+        let value = converted.flatten().map_or_else(|| self.value.bytes.clone(), |it| it.bytes);
+        let headers = self.options.headers.clone();
         Effect::Value { topic, value, headers, transient: self.options.transient, dealt: None }
     }
 }
@@ -132,6 +136,7 @@ impl LoggedValues {
 pub(super) fn options_of(command: &Command) -> Option<&UpdateOptions> {
     match command {
         Command::UpdateWith(update) => Some(&update.options),
+        Command::SetOrAdd(set) => Some(&set.options),
         Command::PublishMessage(message) => Some(&message.options),
         Command::PublishWill(published) => Some(&published.will.options),
         _ => None,

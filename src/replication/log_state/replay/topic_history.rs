@@ -3,7 +3,7 @@
 //! The index knows where the topic was set in sealed segments; newer entries are scanned. A page
 //! reads a bounded part of the log, whatever was asked for, and says where the next one begins.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,13 +11,15 @@ use bytes::Bytes;
 use quorate_storage::index::{Completeness, Index as LogIndex, IndexError, IndexedSegment};
 use quorate_storage::{Log, ReadError, Record, RecordKind};
 
+use crate::log_state::journal::Read;
 use crate::log_state::replay::indexing::{id_key, path_key, posting_keys};
 use crate::log_state::replay::journal_reader::History;
 use crate::log_state::replay::publication::options_of;
 use quorate_domain::command::entry::{commands_of, wall_time_of};
 use quorate_domain::command::target::Target;
 use quorate_domain::command::{Command, RemoteChange};
-use quorate_domain::id::Index;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::{Index, Position, TopicId};
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::message::wrapped;
@@ -70,6 +72,12 @@ pub struct PastValue {
     pub value: Option<Bytes>,
     /// What the publisher sent with it.
     pub headers: Headers,
+}
+
+impl PastValue {
+    fn bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, Bytes::len) + self.headers.as_bytes().len()
+    }
 }
 
 /// Part of a history.
@@ -142,6 +150,7 @@ impl History {
         index: &LogIndex,
         request: HistoryRequest,
     ) -> Result<HistoryPage, HistoryError> {
+        let topic = request.topic.id;
         let read = async || {
             let permit = Arc::clone(&self.pages).acquire_owned().await;
             let permit = permit.expect("the semaphore is never closed");
@@ -151,7 +160,7 @@ impl History {
                 page(&log, &index, &request)
             };
             let found = self.supervisor.blocking("topic history", reading).await;
-            found.unwrap_or(Err(HistoryError::NotReady))
+            self.with_results(found.unwrap_or(Err(HistoryError::NotReady))?, topic).await
         };
         let found = read().await;
         let Err(HistoryError::Read(damage @ ReadError::Damaged { .. })) = &found else {
@@ -164,14 +173,50 @@ impl History {
         }
         read().await
     }
+
+    /// Completes a page. The log has only the operations of a patch, so its result is taken from the journal.
+    async fn with_results(
+        &self,
+        LoggedPage { mut page, patches }: LoggedPage,
+        topic: TopicId,
+    ) -> Result<HistoryPage, HistoryError> {
+        let (mut journal, mut bytes) = (self.reader(), 0);
+        for mut past in std::mem::take(&mut page.values) {
+            let (index, entry) = (past.index, past.index.entry());
+            if patches.contains(&index) {
+                let before = Position::end_of_entry(entry.saturating_sub(1));
+                let Read::Blocks(blocks) = Box::pin(journal.after(before, 1)).await else {
+                    return Err(HistoryError::Purged { first: Index::new(entry + 1, 0) });
+                };
+                let mut events = blocks.iter().flat_map(|block| &block.events);
+                past.value = events.find_map(|event| published(event, index, topic));
+            }
+            bytes += past.bytes();
+            if bytes > HISTORY_BYTES && !page.values.is_empty() {
+                page.next = Some(index);
+                break;
+            }
+            page.values.push(past);
+        }
+        Ok(page)
+    }
+}
+
+/// The value of an event, if the command at `index` has published it to this topic.
+fn published(event: &Event, index: Index, id: TopicId) -> Option<Bytes> {
+    let Effect::Value { topic, value, .. } = &event.effect else { return None };
+    value.as_ref().filter(|_| event.position.index == index && topic.id == id).cloned()
+}
+
+/// A page as the log has it.
+struct LoggedPage {
+    page: HistoryPage,
+    /// The commands whose values are still missing.
+    patches: BTreeSet<Index>,
 }
 
 /// Reads a page of a topic's history. Blocks on the disk.
-fn page(
-    log: &Log,
-    index: &LogIndex,
-    request: &HistoryRequest,
-) -> Result<HistoryPage, HistoryError> {
+fn page(log: &Log, index: &LogIndex, request: &HistoryRequest) -> Result<LoggedPage, HistoryError> {
     for _ in 0..ATTEMPTS_MAX {
         match Reader::new(log, index, request).page() {
             Err(Stop::Changed) => {}
@@ -191,6 +236,7 @@ struct Reader<'a> {
     end: u64,
     limit: usize,
     values: Vec<PastValue>,
+    patches: BTreeSet<Index>,
     value_bytes: usize,
     read_bytes: usize,
     /// The entry of the newest value found by the index: it may hold more of them.
@@ -215,13 +261,14 @@ impl<'a> Reader<'a> {
             end: request.last_entry.saturating_add(1),
             limit: request.limit.max(1),
             values: Vec::new(),
+            patches: BTreeSet::new(),
             value_bytes: 0,
             read_bytes: 0,
             last_record: None,
         }
     }
 
-    fn page(mut self) -> Result<HistoryPage, Stop> {
+    fn page(mut self) -> Result<LoggedPage, Stop> {
         let added = self.request.topic.added;
         let Completeness { now, at_best } = self.index.completeness(self.log.first_index());
         let purged_before = (at_best > added.entry()).then(|| Index::new(at_best, 0));
@@ -245,7 +292,8 @@ impl<'a> Reader<'a> {
         };
         // What is before the topic's addition is no part of its history, purged or not.
         if self.request.newest_first && from < added {
-            return Ok(HistoryPage { values: Vec::new(), next: None, purged_before });
+            let page = HistoryPage { values: Vec::new(), next: None, purged_before };
+            return Ok(LoggedPage { page, patches: self.patches });
         }
         let from = from.max(added);
         if from < oldest {
@@ -276,7 +324,8 @@ impl<'a> Reader<'a> {
             Filled::No => None,
             Filled::Before(index) => Some(index),
         };
-        Ok(HistoryPage { values: self.values, next, purged_before })
+        let page = HistoryPage { values: self.values, next, purged_before };
+        Ok(LoggedPage { page, patches: self.patches })
     }
 
     fn forward(&mut self, from: Index) -> Result<Filled, Stop> {
@@ -359,7 +408,7 @@ impl<'a> Reader<'a> {
 
     /// Adds a value, unless the page is full.
     fn take(&mut self, value: PastValue) -> Filled {
-        let bytes = value.value.as_ref().map_or(0, Bytes::len) + value.headers.as_bytes().len();
+        let bytes = value.bytes();
         let is_full = self.values.len() >= self.limit
             || self.value_bytes + bytes > HISTORY_BYTES
             || self.read_bytes > READ_BYTES_MAX;
@@ -394,12 +443,20 @@ impl<'a> Reader<'a> {
             }
         };
         let command = commands_of(&record.payload).nth(usize::from(index.offset()));
-        let topic = &self.request.topic;
-        let value = command.and_then(|command| value_of(record.payload.slice_ref(command), topic));
+        let value = command.and_then(|it| self.value_in(record.payload.slice_ref(it), index));
         let (value, headers) = value.unwrap_or_default();
         let wall_time_ms = wall_ms_of(&record);
         self.last_record = Some(record);
         Ok(PastValue { index, wall_time_ms, value, headers })
+    }
+
+    /// As [`value_of`], for the command at `index`. A patch is noted for later.
+    fn value_in(&mut self, command: Bytes, index: Index) -> Option<(Option<Bytes>, Headers)> {
+        let command = Command::decode(command).ok()?;
+        if matches!(command, Command::PatchTopic(_)) {
+            self.patches.insert(index);
+        }
+        value_of(&command, &self.request.topic)
     }
 
     /// The values that the topic was set to by these records, which are the entries of a range that
@@ -425,9 +482,8 @@ impl<'a> Reader<'a> {
                 if numbers.front() == Some(&number) {
                     numbers.pop_front();
                     let command = record.payload.slice_ref(command);
-                    let (value, headers) =
-                        value_of(command, &self.request.topic).unwrap_or_default();
                     let index = Index::new(record.index, number);
+                    let (value, headers) = self.value_in(command, index).unwrap_or_default();
                     values.push(PastValue {
                         index,
                         wall_time_ms: wall_ms_of(record),
@@ -508,9 +564,8 @@ fn wall_ms_of(record: &Record) -> u64 {
 
 /// The value to which a command sets a topic, and its headers: copies, since a part of a record keeps all
 /// that was read with it in memory.
-fn value_of(command: Bytes, topic: &TopicInfo) -> Option<(Option<Bytes>, Headers)> {
-    let command = Command::decode(command).ok()?;
-    let options = options_of(&command);
+fn value_of(command: &Command, topic: &TopicInfo) -> Option<(Option<Bytes>, Headers)> {
+    let options = options_of(command);
     let (value, options) = match command.target() {
         Target::Id(_, value) => (value, options),
         Target::Path(_, access) => (access.value()?, options),
@@ -524,8 +579,14 @@ fn value_of(command: Bytes, topic: &TopicInfo) -> Option<(Option<Bytes>, Headers
         Target::Selector(_) | Target::Nothing => return None,
     };
     let headers = options.map(|options| options.headers.clone()).unwrap_or_default();
-    // The state machine does the same to a message of another type.
-    if let Some((value, headers)) = wrapped(topic.specification.topic_type(), value, &headers) {
+    // The state machine does the same to a value or a message of another type.
+    let topic_type = topic.specification.topic_type();
+    if command.converts_value()
+        && let Some(value) = value.converted(topic_type)
+    {
+        return Some((value.bytes, headers));
+    }
+    if let Some((value, headers)) = wrapped(topic_type, value, &headers) {
         return Some((value.bytes, headers));
     }
     Some((value.bytes.as_deref().map(Bytes::copy_from_slice), headers))

@@ -29,7 +29,7 @@ use crate::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
 use crate::rest::body_encoding::check_charset;
 use crate::rest::target::Parameters;
 use crate::rest::topics::NDJSON;
-use crate::rest::value::Claim;
+use crate::rest::value::other_type;
 use crate::unread;
 use quorate_domain::removal::imported::borrowed_rights;
 use quorate_domain::topic::json::export::Mark;
@@ -353,7 +353,11 @@ async fn submit(
     }
     let existing = requester.type_at(path);
     let topic_type = match line.topic_type().map_err(refused)? {
-        Some(named) => Claim::Exactly(named).resolve(existing)?,
+        // A line describes its topic, so that an import does not change the types of values.
+        Some(named) => match existing.filter(|existing| *existing != named) {
+            Some(other) => return Err(other_type(other)),
+            None => named,
+        },
         None => existing.or(earlier).unwrap_or(TopicType::Json),
     };
     let value = line.value(topic_type).map_err(refused)?;
@@ -379,7 +383,7 @@ async fn submit(
         (specification.map(add), Some(record))
     } else {
         let constraint = Vec::new();
-        (Some(ClientCommand::SetTopic { path, specification, constraint, value }), None)
+        (Some(ClientCommand::SetTopic { path, specification, constraint, value, add: None }), None)
     };
     let mut sent: Option<Submitted> = None;
     let view = key.map(|key| (key, requester.context().gateway.replication.view()));

@@ -1,17 +1,18 @@
 //! Maps each command of the protocol to the command of the domain.
 
 use super::{
-    InvalidRequest, headers, idempotency, path, queues, selector, specification, transaction,
-    typed_value,
+    InvalidRequest, addition, headers, idempotency, path, queues, selector, specification,
+    transaction, typed_value,
 };
 use crate::metrics::definitions;
 use crate::session::request::constraint::constraint;
 use crate::session::request::sessions::kind_of;
 use quorate_domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, ControlSessions, EditEvent, Listen, OpenStream,
-    OpenTopic, PrependEvents, PublishMessage, PutBranchMapping, PutRemote, PutView,
+    OpenTopic, PatchTopic, PrependEvents, PublishMessage, PutBranchMapping, PutRemote, PutView,
     RegisterHandler, ReleaseLock, RemoveCollector, RemoveRemote, RemoveTopics, RemoveView, Select,
-    SessionControl, SetByPath, SetTopic, SetWill, TopicAction, Unlisten, UnregisterHandler,
+    SessionControl, SetByPath, SetOrAdd, SetTopic, SetWill, TopicAction, Unlisten,
+    UnregisterHandler,
 };
 use quorate_domain::limits;
 use quorate_domain::node::address::NodeAddress;
@@ -20,7 +21,7 @@ use quorate_domain::session::profile::ProfileChange;
 use quorate_domain::session::wills::Will;
 use quorate_domain::topic::tree::remotes::RemoteDefinition;
 use quorate_domain::topic::update_options::UpdateOptions;
-use quorate_domain::views::ViewSpecification;
+use quorate_domain::views::{JsonPatch, ViewSpecification};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::{
     ClientCommand, LockScope as WireScope, SessionChange, SessionControl as WireControl, WireWill,
@@ -37,14 +38,41 @@ pub(super) fn domain_command(asked: ClientCommand) -> Result<Command, InvalidReq
         ClientCommand::OpenTopic { path: text } => {
             Command::OpenTopic(OpenTopic { path: path(&text)? })
         }
-        ClientCommand::SetTopic { path: text, specification, constraint: nodes, value } => {
-            Command::SetTopic(SetTopic {
-                path: path(&text)?,
-                specification: specification.as_ref().map(self::specification).transpose()?,
+        ClientCommand::SetTopic {
+            path: text,
+            specification,
+            constraint: nodes,
+            value,
+            add: Some(add),
+        } => {
+            let (path, has_properties) = (path(&text)?, !add.properties.is_empty());
+            let added = addition(add, &value, specification.as_ref())?;
+            Command::SetOrAdd(SetOrAdd {
+                path,
+                specification: has_properties.then(|| Box::new(added)),
                 constraint: constraint(&nodes)?,
                 value: typed_value(value)?,
+                options: UpdateOptions::default(),
             })
         }
+        ClientCommand::PatchTopic { path: text, patch, constraint: nodes } => {
+            let (path, constraint) = (path(&text)?, constraint(&nodes)?);
+            JsonPatch::parse(&patch)
+                .map_err(|mistake| InvalidRequest::new(ErrorCode::InvalidPatch, mistake))?;
+            Command::PatchTopic(PatchTopic { path, constraint, patch })
+        }
+        ClientCommand::SetTopic {
+            path: text,
+            specification,
+            constraint: nodes,
+            value,
+            add: None,
+        } => Command::SetTopic(SetTopic {
+            path: path(&text)?,
+            specification: specification.as_ref().map(self::specification).transpose()?,
+            constraint: constraint(&nodes)?,
+            value: typed_value(value)?,
+        }),
         ClientCommand::OpenStream { path: text, specification, constraint: nodes, value } => {
             Command::OpenStream(OpenStream {
                 path: path(&text)?,
@@ -60,7 +88,7 @@ pub(super) fn domain_command(asked: ClientCommand) -> Result<Command, InvalidReq
                 options: UpdateOptions { always: true, transient: true, headers: headers(&pairs)? },
                 number: None,
                 is_will: false,
-                topic: TopicAction::Keep,
+                topic: TopicAction::Convert,
             })
         }
         ClientCommand::PutQueue { name, options } => queues::put(name, options)?,

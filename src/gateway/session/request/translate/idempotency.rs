@@ -30,23 +30,24 @@ pub fn request_key(principal: &str, key: &[u8], request: &[&[u8]]) -> Result<Req
     })
 }
 
-/// Specifications are left out of the digest, because libraries send them only until they know that the topic exists.
+/// How a topic is added is left out of the digest, because earlier libraries say it only until they know that the topic exists.
 pub(crate) fn of_command(
     principal: &str,
     key: &str,
     mut command: ClientCommand,
 ) -> Result<RequestKey, InvalidRequest> {
     match &mut command {
-        ClientCommand::SetTopic { specification, .. } => *specification = None,
+        ClientCommand::SetTopic { specification, add, .. } => (*specification, *add) = (None, None),
         ClientCommand::Transact { steps } => {
             for step in steps {
-                if let WireAction::Set { specification, .. } = &mut step.action {
-                    *specification = None;
+                if let WireAction::Set { specification, add, .. } = &mut step.action {
+                    (*specification, *add) = (None, None);
                 }
             }
         }
         ClientCommand::AppendEvent { .. }
         | ClientCommand::EditEvent { .. }
+        | ClientCommand::PatchTopic { .. }
         | ClientCommand::Publish { .. } => {}
         _ => return Err(misplaced()),
     }

@@ -1,5 +1,6 @@
 //! Turns requests of clients into commands: every text is parsed into a domain type here, once.
 
+pub(crate) mod additions;
 mod client_command;
 pub(crate) mod idempotency;
 mod queues;
@@ -15,7 +16,7 @@ use quorate_domain::command::step::Step;
 use quorate_domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, CommandError, ControlSessions, EditEvent, Listen,
     OpenStream, PutBranchMapping, Refused, RemoveTopics, RequestKey, Select, SessionControl,
-    SetByPath, SetTopic, Subscribe, Update, UpdateWith,
+    SetByPath, SetOrAdd, SetTopic, Subscribe, Update, UpdateWith,
 };
 use quorate_domain::constraint::Constraint;
 use quorate_domain::limits;
@@ -35,7 +36,7 @@ use quorate_domain::trees::BranchMapping;
 use quorate_domain::work::Work;
 use quorate_protocol::command::{ClientCommand, SessionControl as WireControl};
 use quorate_protocol::server_message::Reply;
-use quorate_protocol::topic::{WireSpecification, WireValue};
+use quorate_protocol::topic::{WireAddition, WireSpecification, WireValue};
 use quorate_protocol::{DecodeError, ErrorCode};
 use quorate_runtime::clock::wall_time_text;
 
@@ -120,6 +121,7 @@ pub(crate) fn update(record: Bytes) -> Result<ParsedCommand, InvalidRequest> {
         Command::Update(Update { value, .. }) | Command::SetByPath(SetByPath { value, .. }) => {
             value
         }
+        Command::SetOrAdd(set) if set.is_plain() => &set.value,
         Command::UpdateWith(UpdateWith { update, .. }) => update.value(),
         _ => return Err(InvalidRequest::new(ErrorCode::Undecodable, "not an update record")),
     };
@@ -220,6 +222,7 @@ fn note(command: &Command, bytes: &Bytes) -> Option<Note> {
         Command::EditEvent(EditEvent { path, original, .. }) => {
             Note::Explained(Rejection::NoSuchEvent, format!("event {original} of {path}"))
         }
+        Command::PatchTopic(patch) => Note::Patch(patch.patch.clone()),
         Command::Transact(_) => Note::Transaction(bytes.clone()),
         _ => return None,
     })
@@ -241,6 +244,9 @@ fn is_expensive(command: &Command) -> bool {
         Command::AddTopic(AddTopic { specification, .. })
         | Command::SetTopic(SetTopic { specification: Some(specification), .. })
         | Command::OpenStream(OpenStream { specification: Some(specification), .. }) => {
+            specification.removal().is_some_and(|policy| policy.contains("matches"))
+        }
+        Command::SetOrAdd(SetOrAdd { specification: Some(specification), .. }) => {
             specification.removal().is_some_and(|policy| policy.contains("matches"))
         }
         Command::Transact(transaction) => {
@@ -300,18 +306,25 @@ pub(crate) fn parsing_work(asked: &ClientCommand, prices: Prices) -> usize {
 pub(crate) fn policy_work(asked: &ClientCommand) -> usize {
     match asked {
         ClientCommand::AddTopic { specification, .. }
-        | ClientCommand::SetTopic { specification: Some(specification), .. }
         | ClientCommand::OpenStream { specification: Some(specification), .. } => {
-            policies_work(policy_in(specification).into_iter(), Prices::Current)
+            policies_work(policy_in(Some(specification), None).into_iter(), Prices::Current)
         }
+        ClientCommand::SetTopic { specification, add, .. } => policies_work(
+            policy_in(specification.as_ref(), add.as_ref()).into_iter(),
+            Prices::Current,
+        ),
         ClientCommand::Transact { steps } => transaction::policy_work(steps),
         ClientCommand::Once { command, .. } => policy_work(command),
         _ => 0,
     }
 }
 
-fn policy_in(specification: &WireSpecification) -> Option<&str> {
-    specification.properties.get("REMOVAL").map(String::as_str)
+fn policy_in<'a>(
+    specification: Option<&'a WireSpecification>,
+    add: Option<&'a WireAddition>,
+) -> Option<&'a str> {
+    let properties = specification.map(|it| &it.properties).or(add.map(|it| &it.properties))?;
+    properties.get("REMOVAL").map(String::as_str)
 }
 
 /// The refusal of regular expressions that take too long to compile.
@@ -354,6 +367,22 @@ fn specification(wire: &WireSpecification) -> Result<Specification, InvalidReque
         return Err(InvalidRequest::new(ErrorCode::InvalidSpecification, text));
     }
     Ok(specification)
+}
+
+/// The specification with which `add` adds a topic for this value. `strict` is the other field of the write that can add one.
+fn addition(
+    WireAddition { properties }: WireAddition,
+    value: &WireValue,
+    strict: Option<&WireSpecification>,
+) -> Result<Specification, InvalidRequest> {
+    if strict.is_some() {
+        let text = "a write cannot have both `add` and `specification`; leave one out";
+        return Err(InvalidRequest::new(ErrorCode::InvalidSpecification, text));
+    }
+    match properties.is_empty() {
+        true => topic_type(value.value_type).map(Specification::plain),
+        false => specification(&WireSpecification { topic_type: value.value_type, properties }),
+    }
 }
 
 /// A value that a client has sent.
@@ -413,6 +442,7 @@ mod tests {
                 value: value(compared),
             }],
             value: value(limits::VALUE_BYTES_MAX),
+            add: None,
         };
         assert!(command(Ok(set(1_000))).and_then(|it| it.finish(|| Work::PACED)).is_ok());
         let refused =

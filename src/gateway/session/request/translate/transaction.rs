@@ -9,7 +9,6 @@ use quorate_domain::command::{Command, Transact, TransactionError};
 use quorate_domain::limits::COMPILING_WORK_MAX;
 use quorate_domain::machine::cost::policies_work;
 use quorate_domain::selector::compiling::Prices;
-use quorate_domain::topic::path::TopicPath;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::transaction::{WireAction, WireStep};
 
@@ -40,15 +39,19 @@ pub(super) fn policy_work(steps: &[WireStep]) -> usize {
 }
 
 fn policy_of(step: &WireStep) -> Option<&str> {
-    let WireAction::Set { specification, .. } = &step.action else { return None };
-    translate::policy_in(specification.as_ref()?)
+    let WireAction::Set { specification, add, .. } = &step.action else { return None };
+    translate::policy_in(specification.as_ref(), add.as_ref())
 }
 
 fn parse_step(wire: &WireStep) -> Result<Step, InvalidRequest> {
     let (path, constraint) = (translate::path(&wire.path)?, constraint(&wire.constraint)?);
     let action = match &wire.action {
         WireAction::Check => StepAction::Check,
-        WireAction::Set { specification, value } => StepAction::Set {
+        WireAction::Set { specification, value, add: Some(add) } => StepAction::SetOrAdd {
+            specification: translate::addition(add.clone(), value, specification.as_ref())?,
+            value: translate::typed_value(value.clone())?,
+        },
+        WireAction::Set { specification, value, add: None } => StepAction::Set {
             specification: specification.as_ref().map(translate::specification).transpose()?,
             value: translate::typed_value(value.clone())?,
         },
@@ -81,8 +84,8 @@ pub(crate) fn check_each(
     })
 }
 
-/// The path of a step of an encoded transaction. Outcomes have no paths, since every node keeps them in memory.
-pub(crate) fn path_of_step(command: Bytes, step: u16) -> Option<TopicPath> {
+/// A step of an encoded transaction. Outcomes have no paths, since every node keeps them in memory.
+pub(crate) fn step_of(command: Bytes, step: u16) -> Option<Step> {
     let Ok(Command::Transact(transaction)) = Command::decode(command) else { return None };
-    Some(transaction.steps().get(usize::from(step).checked_sub(1)?)?.path.clone())
+    transaction.steps().get(usize::from(step).checked_sub(1)?).cloned()
 }

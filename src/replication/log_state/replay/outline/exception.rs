@@ -132,8 +132,10 @@ fn logged_values(command: &Bytes, events: &[Event]) -> Option<LoggedValues> {
     if !Command::is_publication(command) {
         return values.any(|(_, value)| value.len() > COPIED_BYTES_MAX).then(decoded).flatten();
     }
-    let (_, own) = values.find(|(topic, _)| !topic.is_reference())?;
-    if events.iter().any(is_adapted) {
+    let (topic, own) = values.find(|(topic, _)| !topic.is_reference())?;
+    if events.iter().any(is_adapted)
+        || Command::may_be_converted(command, topic.specification.topic_type())
+    {
         return decoded();
     }
     debug_assert!(matches!(decoded(), Some(LoggedValues::One(value)) if value == *own));
