@@ -3,11 +3,10 @@
 import json
 import secrets
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
-from access.fronts import Denied, Front, Http, Refused, Secret, Unavailable, WebSocket, persist
+from access.fronts import Denied, Front, Http, Secret, WebSocket, persist
 from access.handler import Handler
 from access.jury import Jury
 from access.model import BACKEND, EXPOSE, MODIFY, READ, SELECT, UPDATE, Credential, Fault, Model, ancestors
@@ -146,18 +145,7 @@ class Scene:
         return Secret(backend.post("/v1/tickets", wish)["ticket"], is_ticket=True)
 
     def log_in(self, front: Front, credential: Credential, proposed: dict[str, str]) -> None:
-        with self.awaiting_handler(credential):
-            front.log_in(self.secret(credential, front.place + 1), proposed)
-
-    @contextmanager
-    def awaiting_handler(self, credential: Credential) -> Iterator[None]:
-        """The cluster skips a handler while it moves to another node, and then refuses its users."""
-        try:
-            yield
-        except Refused as refusal:
-            if credential.kind == "handler" and self.model.has_handler:
-                raise Unavailable(refusal) from None
-            raise
+        front.log_in(self.secret(credential, front.place + 1), proposed)
 
     # Topics
 

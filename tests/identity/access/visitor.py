@@ -40,11 +40,10 @@ class Visitor:
         try:
             self.scene.log_in(self.front, self.credential, self.proposed)
             # Some clients present their credentials only with a request.
-            with self.scene.awaiting_handler(self.credential):
-                if isinstance(self.front, Subscriber):
-                    self.front.subscribe(self.branches)
-                else:
-                    self.front.reads["list"](FENCE)
+            if isinstance(self.front, Subscriber):
+                self.front.subscribe(self.branches)
+            else:
+                self.front.reads["list"](FENCE)
         except (Refused, Denied) as refusal:
             self.scene.log(f"{self} is refused: {refusal}")
             return False
@@ -126,8 +125,7 @@ class Visitor:
 
     def attempt(self, call: Callable[..., T], *arguments: str) -> T:
         try:
-            with self.scene.awaiting_handler(self.credential):
-                return call(*arguments)
+            return call(*arguments)
         except (OSError, EOFError):
             if isinstance(self.front, Mqtt):
                 self.log_in_again()
