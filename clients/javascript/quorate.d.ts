@@ -32,11 +32,11 @@ export interface Options {
   reconnectTimeout?: number;
   /** Milliseconds of silence after which a node regards this client as disconnected: 2,000 to 60,000, the default. */
   silenceTimeout?: number;
-  /** Opens a new session, with the same subscriptions and handlers, after an expiry or a restore. Default: false. */
+  /** Opens a new session, with the same subscriptions and handlers, after an expiry or a restore. Default: true. */
   renewSession?: boolean;
-  /** The default `timeout` of calls, in milliseconds. Without it, reads and requests wait 10,000, and writes for ever. */
+  /** The default `timeout` of calls, in milliseconds. Default: 30,000. */
   timeout?: number;
-  /** Milliseconds until `connect` fails. Default: 15,000. */
+  /** Milliseconds until `connect` fails. Default: 30,000. */
   connectTimeout?: number;
   /** Milliseconds between two signs of life of the node. Default: 2,000, and 10,000 while the session is idle. */
   heartbeat?: number;
@@ -102,11 +102,11 @@ export interface SessionEvents {
   lagged: { position: Position; skipped: number };
   /** The session is over. Without an error the program has closed it. */
   closed: { error?: QuorateError };
-  /** With `renewSession`: the session has ended, and the client is opening another. */
+  /** The session has ended, and the client is opening another. */
   sessionLost: { error: QuorateError };
   /** The new session is open, and `id` has changed from `previous`. `reset` follows if topics were selected. */
   sessionRenewed: { previous: string };
-  /** A lock has ended with a lost session. It is not acquired again. */
+  /** A lock has ended with its scope: the session or the connection. It is not acquired again. */
   lockLost: { lock: Lock };
   /** The new session was refused a subscription or a handler, which `command` shows in the form of the protocol. */
   registrationLost: { command: object; error: QuorateError };
@@ -230,11 +230,17 @@ export interface Condition {
   any?: Condition[];
 }
 
-/** The conditions of a step. All of them must be satisfied by the state before the transaction. */
+/** An operation of a JSON Patch. `path` and `from` are JSON pointers, such as `/stock`. */
+export type PatchOperation =
+  | { op: 'add' | 'replace' | 'test'; path: string; value: Value }
+  | { op: 'remove'; path: string }
+  | { op: 'move' | 'copy'; from: string; path: string };
+
+/** The conditions of a write or a step. All of them must be satisfied by the state before the write or transaction. */
 export interface StepConditions {
   /** The topic has this version. With `undefined` or `null`, the topic must exist and have no value. */
   ifVersion?: Position | null;
-  /** The topic does not exist. `false` is refused. */
+  /** The topic does not exist. A step refuses `false`. */
   ifMissing?: boolean;
   /** The topic has this value. */
   ifValue?: Value;
@@ -313,7 +319,7 @@ export interface Job {
 export interface RequestOptions {
   /** The type of the value, with the same default as in `set`. */
   type?: TopicType;
-  /** Milliseconds until the request fails with `RequestTimeout`, at most 300,000. Default: 10,000. */
+  /** Milliseconds until the request fails with `RequestTimeout`, at most 300,000. Default: that of the session. */
   timeout?: number;
 }
 
@@ -328,7 +334,7 @@ export interface Request {
   properties: Record<string, string>;
 }
 
-/** Returns the reply, or a promise of it. If it throws, the sender receives the message with `RequestRejected`. */
+/** Returns the reply, or a promise of it. If it throws, the request fails with `RequestRejected`; see `Rejection`. */
 export type RequestHandler = (value: Value, request: Request) => Value;
 
 export interface HandlerOptions {
@@ -383,7 +389,7 @@ export type Verdict = { allow: Allowance } | { deny: string } | undefined;
 export type LockScope = 'session' | 'connection';
 
 export interface LockOptions {
-  /** Default: `session`. */
+  /** Default: `session`, and `connection` for an exclusive writer. */
   scope?: LockScope;
   /** Ends the wait. `AbortSignal.timeout(ms)` gives it a limit. */
   signal?: AbortSignal;
@@ -398,7 +404,7 @@ export interface Lock {
   token(): bigint;
   /** Whether the session still holds the lock, as far as its node knows. */
   isHeld(): Promise<boolean>;
-  /** False if the session no longer held it. Call it for a lost lock too: other callers of this session wait for it. */
+  /** False if the session no longer held it. */
   release(): Promise<boolean>;
 }
 
@@ -426,7 +432,10 @@ export type Sessions = string | string[] | { filter: string };
 /** The selector of all topics below a path. The path may contain any characters, such as `+` and `.`. */
 export function below(path: string): string;
 
-/** What a node or the client refused. */
+/** A handler throws this to tell the sender why it refuses. Any other error is logged, and its text is not sent. */
+export class Rejection extends Error {}
+
+/** What a node or the client refused. A mistake in a call, such as an unknown option, is a `TypeError` instead. */
 export class QuorateError extends Error {
   /** Such as `NoSuchTopic`; `QuorateError` for codes without a name. */
   name: string;
@@ -434,7 +443,7 @@ export class QuorateError extends Error {
   code: number;
   /** The failing step of a transaction, counted from 1. */
   step?: number;
-  /** The path of that step. */
+  /** The path of that step, or of the refused call. */
   path?: string;
   /** For a write that has timed out, or whose session is being renewed: whether it may have been, or may yet be, applied. */
   outcomeUnknown?: boolean;
@@ -470,7 +479,7 @@ export class Session extends EventTarget {
    */
   whenConsistent(callback: () => void): void;
 
-  /** All events of the session, after the current values of selected topics. Read them, or the node waits. */
+  /** All events of the session, after the current values of selected topics. A loop that falls behind skips replaced values. */
   events(): AsyncGenerator<ValueEvent | SubscribedEvent | UnsubscribedEvent | SessionEvent, void, void>;
 
   /**
@@ -487,23 +496,29 @@ export class Session extends EventTarget {
    * Sets a topic, and adds it if there is none. The answer has no version if the topic had this value already.
    *
    * `type` is by default `binary` for bytes, `int64` for a bigint, and otherwise `json`. `ifVersion`: only if the topic
-   * still has this version. `ifMissing`: only if there is no topic. `create`: whether to add it, which is the default
-   * unless there is `ifVersion` or `ifValue`. `properties`: of a topic that is added. `lock`: only while this lock is held.
+   * still has this version, or with `undefined` no value. `ifMissing`: only if there is no topic. `create`: whether to add
+   * it, which is the default unless there is `ifVersion` or `ifValue`. `properties`: of a topic that is added. `lock`: only
+   * while this lock is held.
    */
   set(
     path: string,
     value: Value,
-    options?: WriteOptions & {
-      type?: TopicType;
-      ifValue?: Value;
-      condition?: Condition;
-      ifVersion?: Position;
-      ifMissing?: boolean;
-      create?: boolean;
-      properties?: Properties;
-      lock?: Pick<Lock, 'name' | 'sequence'>;
-    },
+    options?: WriteOptions & StepConditions & { create?: boolean; properties?: Properties },
   ): Promise<{ version?: Position; created: boolean }>;
+
+  /** Applies a JSON Patch (RFC 6902) to a JSON topic: all operations or none. The answer has no version if nothing has changed. */
+  patch(
+    path: string,
+    operations: PatchOperation[],
+    options?: WriteOptions & Omit<StepConditions, 'ifMissing' | 'type'>,
+  ): Promise<{ version?: Position }>;
+
+  /**
+   * Sets the session's will: the cluster sets this existing topic once it has had no contact with the client for `delay`
+   * milliseconds (default: 10,000). `close` deletes the will.
+   */
+  setWill(path: string, value: Value, options?: CallOptions & { type?: TopicType; delay?: number }): Promise<void>;
+  clearWill(options?: CallOptions): Promise<void>;
 
   /** Sends a message to the current subscribers of a path. It needs no topic, is not stored, and is never suppressed. */
   publish(
@@ -552,6 +567,9 @@ export class Session extends EventTarget {
   /** Removes topics; returns how many. */
   remove(selector: string, options?: CallOptions): Promise<number>;
 
+  /** Reads one topic; undefined if there is none. */
+  get(path: string, options?: ReadOptions): Promise<Topic | undefined>;
+
   /** Reads topics once, in the order of their paths. `after`: those after this path. */
   fetch(selector: string, options?: ReadOptions & { values?: boolean; limit?: number; after?: string }): Promise<Topic[]>;
 
@@ -594,7 +612,7 @@ export class Session extends EventTarget {
 
   /**
    * Serves as the authentication handler of this name. If `decide` throws, the client is refused. `failed` receives that
-   * error, or the one that has ended the handler; without `failed` they are uncaught errors.
+   * error, or the one that has ended the handler. Without `failed`, the former is logged and the latter is an uncaught error.
    */
   handleAuthentication(
     name: string,
@@ -613,6 +631,9 @@ export class Session extends EventTarget {
 
   /** The principal, roles and properties of this session. */
   info(): Promise<SessionInfo>;
+
+  /** The same for the session with this identifier; undefined if there is none. */
+  sessionInfo(id: string): Promise<(SessionInfo & { connected: boolean }) | undefined>;
 
   /** Logs in again and keeps the session. These credentials replace a `token` function too, unless they are refused. */
   reauthenticate(credentials: Pick<Options, 'principal' | 'password' | 'token'>): Promise<void>;

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
+import { createServer } from 'node:http';
 import { describe, test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 
@@ -55,23 +56,14 @@ async function until(holds) {
   }
 }
 
-/** The answer to the first command, if that adds a topic which exists with other properties. */
-const EXISTS = { n: 1, index: '1.0', refused: { code: 302, text: 'the topic exists with a different specification (302)' } };
-
-/** Runs a test after an update of `a` was refused with `code`, and a later `change` on its way has got `answer`. */
-const withRefusedUpdate = (code, change, answer, run) =>
+/** Runs a test after an update of `a` was refused because the roles have changed, and a later `change` has got `answer`. */
+const withRefusedUpdate = (change, answer, run) =>
   withSession(async (session, link) => {
-    const first = session.set('a', 0);
-    for (const line of [EXISTS, { ok: [2, 1, '2.0'] }]) {
-      await link.lines.next('an addition, and an update');
-      link.send(line);
-    }
-    await first;
     const update = session.set('a', 1).catch((error) => error);
     const changed = change(session);
     await link.lines.next('the update');
     await link.lines.next('the later change');
-    link.send({ n: 3, index: '3.0', refused: { code, text: 'refused' } }, { n: 4, index: '4.0', ...answer });
+    link.send({ n: 1, index: '3.0', refused: { code: 203, text: 'refused' } }, { n: 2, index: '4.0', ...answer });
     await changed;
     await run(session, link, update);
   });
@@ -152,6 +144,13 @@ describe('client', { concurrency: true }, () => {
     await assert.rejects(connecting, { name: 'BadCredentials', code: 402, message: /password is wrong/ });
     node.stop();
     await assert.rejects(connect(node.url, { connectTimeout: 200 }), { name: 'Unreachable', message: /ECONNREFUSED/ });
+  });
+
+  test('a plain address of a port with TLS fails at once', async (t) => {
+    const server = createServer((_, response) => response.writeHead(400, { 'Quorate-Error': 'tls-required', Connection: 'close' }).end());
+    await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
+    t.after(() => server.close());
+    await assert.rejects(connect(`http://127.0.0.1:${server.address().port}`), { name: 'TlsRequired', message: /use https:/ });
   });
 
   test('a ticket callback replaces tickets that are lost with their node', async () => {
@@ -282,27 +281,20 @@ describe('client', { concurrency: true }, () => {
   test('a topic is added where there is none, with the constraint of the options', () =>
     withSession(async (session, link) => {
       const set = session.set('a', 7n, { properties: { CONFLATION: 'off' } });
-      const specification = { type: 'int64', properties: { CONFLATION: 'off' } };
-      assert.deepEqual(await link.lines.next('an addition'), {
-        n: 1,
-        command: { add_topic: { path: 'a', specification } },
-      });
-      // The first addition of a session tells whether it may add topics.
-      link.send({ n: 1, index: '5.0', reply: { topic: { topic: '7', created: true } } });
-      const update = { path: 'a', constraint: [], value: { int64: 7 } };
-      assert.deepEqual(await link.lines.next('an update'), { n: 2, command: { set_topic: update } });
-      link.send({ ok: [2, 1, '5.1'] });
+      const update = { path: 'a', constraint: [], value: { int64: 7 }, add: { properties: { CONFLATION: 'off' } } };
+      assert.deepEqual(await link.lines.next('an update'), { n: 1, command: { set_topic: update } });
+      link.send({ n: 1, index: '5.1', reply: { topic: { topic: '7', created: true } } });
       assert.deepEqual(await set, { version: '5.1', created: true });
 
       const late = session.set('a', 8, { ifVersion: '5.1' });
       const { constraint: expected } = (await link.lines.next('an update')).command.set_topic;
       assert.deepEqual(expected, [{ version: { version: '5.1' } }]);
-      link.send({ n: 3, index: '5.2', refused: { code: 306, text: 'the constraint is not satisfied (306)' } });
-      await assert.rejects(late, { name: 'UnsatisfiedConstraint', code: 306 });
+      link.send({ n: 2, index: '5.2', refused: { code: 306, text: 'the constraint is not satisfied (306)' } });
+      await assert.rejects(late, { name: 'UnsatisfiedConstraint', code: 306, path: 'a', message: /^a: / });
       const missing = session.set('a', 8, { ifMissing: true });
-      const { constraint, specification: added } = (await link.lines.next('an update')).command.set_topic;
-      assert.deepEqual([constraint, added], [['no_topic'], { type: 'json', properties: {} }]);
-      link.send({ n: 4, index: '5.3', reply: { topic: { topic: '7', created: true } } });
+      const { constraint, add } = (await link.lines.next('an update')).command.set_topic;
+      assert.deepEqual([constraint, add], [['no_topic'], {}]);
+      link.send({ n: 3, index: '5.3', reply: { topic: { topic: '7', created: true } } });
       assert.equal((await missing).created, true);
     }));
 
@@ -313,7 +305,7 @@ describe('client', { concurrency: true }, () => {
         const [[name, { path, selector, value, from }]] = Object.entries(command);
         return [n, name, path ?? selector, value?.json ?? from];
       };
-      const refuse = (n) => link.send({ n, index: `${n}.0`, refused: { code: 301, text: 'no such topic (301)' } });
+      const refuse = (n) => link.send({ n, index: `${n}.0`, refused: { code: 203 } });
       /** What was sent before has arrived. */
       const arrived = async () => {
         const reading = session.read('session_info');
@@ -321,90 +313,50 @@ describe('client', { concurrency: true }, () => {
         link.send({ r, reply: { index: '1.0', answer: { session: {} } } });
         await reading;
       };
-      const first = [session.set('a', 1), session.set('a', 2)];
-      assert.deepEqual(await next(), [1, 'add_topic', 'a', undefined]);
-      link.send(EXISTS);
-      assert.deepEqual([await next(), await next()], [[2, 'set_topic', 'a', 1], [3, 'set_topic', 'a', 2]]);
-      link.send({ ok: [2, 2, '2.0'] });
+      // The roles have changed, and the program learns nothing of the refusals.
+      const first = [session.set('a', 3), session.set('a', 4)];
+      assert.deepEqual([await next(), await next()], [[1, 'set_topic', 'a', 3], [2, 'set_topic', 'a', 4]]);
+      refuse(1);
+      await arrived();
+      first.push(session.set('b', 5));
+      await arrived();
+      refuse(2);
+      assert.deepEqual([await next(), await next(), await next()], [[3, 'set_topic', 'a', 3], [4, 'set_topic', 'a', 4], [5, 'set_topic', 'b', 5]]);
+      link.send({ ok: [3, 3, '6.0'] });
       await Promise.all(first);
 
-      // Somebody has removed the topic, and the program learns nothing of the refusals.
-      const second = [session.set('a', 3), session.set('a', 4)];
-      assert.deepEqual([await next(), await next()], [[4, 'set_topic', 'a', 3], [5, 'set_topic', 'a', 4]]);
-      refuse(4);
-      await arrived();
-      second.push(session.set('b', 5));
-      await arrived();
-      refuse(5);
-      assert.deepEqual([await next(), await next()], [[6, 'set_topic', 'a', 3], [7, 'set_topic', 'a', 4]]);
-      assert.deepEqual([await next(), await next()], [[8, 'add_topic', 'b', undefined], [9, 'set_topic', 'b', 5]]);
-      link.send({ ok: [6, 4, '6.0'] });
-      await Promise.all(second);
-
       // A removal has several parts.
-      const third = [session.remove('?a//'), session.set('a', 6)];
-      assert.deepEqual(await next(), [10, 'remove_topics', '?a//', undefined]);
+      const second = [session.remove('?a//'), session.set('a', 6)];
+      assert.deepEqual(await next(), [6, 'remove_topics', '?a//', undefined]);
       await arrived();
-      link.send({ n: 10, index: '10.0', reply: { removed: { count: 1_000, next: 'a/5' } } });
-      assert.deepEqual(await next(), [11, 'remove_topics', '?a//', 'a/5']);
+      link.send({ n: 6, index: '10.0', reply: { removed: { count: 1_000, next: 'a/5' } } });
+      assert.deepEqual(await next(), [7, 'remove_topics', '?a//', 'a/5']);
       await arrived();
-      link.send({ n: 11, index: '11.0', reply: { removed: { count: 1 } } });
-      assert.deepEqual([await next(), await next()], [[12, 'add_topic', 'a', undefined], [13, 'set_topic', 'a', 6]]);
-      link.send({ ok: [12, 2, '12.0'] });
-      assert.equal((await Promise.all(third))[0], 1_001);
-    }));
-
-  test('an update of a topic that the session has added needs no second command after a removal', () =>
-    withSession(async (session, link) => {
-      const next = async () => {
-        const { n, command } = await link.lines.next('a command');
-        return [n, Object.keys(command)[0], Object.values(command)[0].specification?.type];
-      };
-      const first = session.set('a', 1);
-      for (const n of [1, 2]) {
-        await next();
-        link.send({ ok: [n, 1, `${n}.0`] });
-      }
-      await first;
-      const again = session.set('a', 2);
-      assert.deepEqual(await next(), [3, 'set_topic', 'json']);
-      link.send({ n: 3, index: '3.0', reply: { topic: { topic: '8', created: true } } });
-      assert.deepEqual(await again, { version: '3.0', created: true });
-
-      // Somebody has replaced it by a topic with other properties.
-      const replaced = session.set('a', 3);
-      assert.deepEqual(await next(), [4, 'set_topic', 'json']);
-      link.send({ ...EXISTS, n: 4 });
-      assert.deepEqual(await next(), [5, 'set_topic', undefined]);
-      link.send({ ok: [5, 1, '5.0'] });
-      await replaced;
-      session.set('a', 4).catch(() => {});
-      assert.deepEqual(await next(), [6, 'set_topic', undefined]);
+      link.send({ n: 7, index: '11.0', reply: { removed: { count: 1 } } });
+      assert.deepEqual(await next(), [8, 'set_topic', 'a', 6]);
+      link.send({ ok: [8, 1, '12.0'] });
+      assert.equal((await Promise.all(second))[0], 1_001);
     }));
 
   test('an update is not sent again after a later command that was carried out', async () => {
-    const removed = { reply: { removed: { count: 0 } } };
     const cases = [
-      // Somebody has added the topic again between the two updates.
-      [301, (session) => session.set('a', 2), {}],
-      [301, (session) => session.set('a', 2), { unchanged: true }],
-      [301, (session) => session.set('b', 2, { create: false }), {}],
-      [301, (session) => session.remove('?b//'), removed],
-      [301, (session) => session.add('b'), { reply: { topic: { topic: '7', created: true } } }],
-      [203, (session) => session.set('a', 2), {}],
+      [(session) => session.set('a', 2), {}],
+      [(session) => session.set('a', 2), { unchanged: true }],
+      [(session) => session.remove('?b//'), { reply: { removed: { count: 0 } } }],
+      [(session) => session.add('b'), { reply: { topic: { topic: '7', created: true } } }],
     ];
-    for (const [code, change, answer] of cases) {
-      await withRefusedUpdate(code, change, answer, async (session, link, update) => {
+    for (const [change, answer] of cases) {
+      await withRefusedUpdate(change, answer, async (session, link, update) => {
         session.add('z').catch(() => {});
         assert.equal((await link.lines.next('a command')).command.add_topic?.path, 'z');
-        assert.equal((await update).code, code);
+        assert.equal((await update).code, 203);
       });
     }
   });
 
   test('an update is sent again after a later command that was refused', () => {
     const change = (session) => session.set('a', 2, { create: false }).catch(() => {});
-    return withRefusedUpdate(301, change, { refused: { code: 301 } }, async (_, link, update) => {
+    return withRefusedUpdate(change, { refused: { code: 301 } }, async (_, link, update) => {
       const { n, command } = await link.lines.next('the update');
       assert.deepEqual(command.set_topic.value, { json: 1 });
       link.send({ ok: [n, 1, '9.0'] });
@@ -412,25 +364,42 @@ describe('client', { concurrency: true }, () => {
     });
   });
 
-  test('who may not add topics is refused once, not with each of them', () =>
+  test('a mistake throws before anything is sent', () =>
     withSession(async (session, link) => {
-      const next = async () => {
-        const { n, command } = await link.lines.next('a command');
-        return [n, Object.keys(command)[0], Object.values(command)[0].path];
-      };
-      const sets = ['a', 'b', 'c'].map((path) => session.set(path, 1));
-      assert.deepEqual(await next(), [1, 'add_topic', 'a']);
-      link.send({ n: 1, index: '1.0', refused: { code: 401, text: 'permission denied (401)' } });
-      assert.deepEqual(await next(), [2, 'set_topic', 'a']);
-      link.send({ ok: [2, 1, '2.0'] });
-      // The session may add this one, and no later update comes between.
-      assert.deepEqual(await next(), [3, 'set_topic', 'b']);
-      link.send({ n: 3, index: '3.0', refused: { code: 301, text: 'no such topic (301)' } });
-      assert.deepEqual(await next(), [4, 'set_topic', 'b']);
-      link.send({ n: 4, index: '4.0', reply: { topic: { topic: '7', created: true } } });
-      assert.deepEqual(await next(), [5, 'set_topic', 'c']);
-      link.send({ ok: [5, 1, '5.0'] });
-      assert.deepEqual((await Promise.all(sets)).map(({ created }) => created), [false, true, false]);
+      const lock = Promise.resolve({ name: 'a', sequence: '1.0' });
+      const options = [
+        { if_version: '1.0' }, { lock: undefined }, { lock }, { condition: undefined }, { condition: { all: [{ lock }] } },
+        { condition: { less: NaN } }, { timeout: '5' }, { create: 'no' }, { type: 'text' }, { type: 'binary' }, { type: 'string' }, lock, 5,
+      ];
+      const values = [undefined, NaN, { a: [Infinity] }, [undefined], { a: () => {} }, new Map([[1, 2]]), lock, { a: 1n }, new Date(NaN), 2n ** 63n];
+      const calls = [
+        ...options.map((given) => () => session.set('a', 1, given)),
+        ...values.flatMap((value) => ['set', 'publish', 'append', 'setWill'].map((name) => () => session[name]('a', value))),
+        () => session.set('a', 1.5, { type: 'int64' }),
+        () => session.set('a', '1', { type: 'double' }),
+        () => session.transact([{ set: 'a', value: NaN }]),
+        () => session.transact([{ remove: 'a', lock }]),
+        () => session.patch('a', { op: 'remove', path: '/a' }),
+        () => session.patch('a', [{ op: 'add', path: '/a', value: NaN }]),
+        () => session.append('a', 1, { time: new Date(NaN) }),
+        () => session.request('a', NaN),
+        () => session.requestAll('all', 'a', NaN),
+        () => session.handleRequests('a'),
+        () => session.get(undefined),
+        () => session.fetch('a', { read: 'stale' }),
+        () => session.sessionInfo('" or all'),
+        () => session.exclusiveWriter('a', { timeout: 1 }),
+        () => connect('http://127.0.0.1:1', { renew: true }),
+      ];
+      for (const [at, call] of calls.entries()) await assert.rejects(call(), TypeError, `${at}: ${call}`);
+      assert.throws(() => session.on('a', () => {}, { scope: 'a' }), TypeError);
+      for (const [selector, meant] of [['a/#', '?a//'], ['a.b/+/c', '?a\\.b/.*/c'], ['#', '?.*//'], ['a/*', '?a/.*']]) {
+        const isExplained = ({ code, message }) => code === 309 && message.includes(`'${meant}'`);
+        assert.throws(() => session.on(selector, () => {}), isExplained);
+        for (const name of ['select', 'fetch', 'remove']) await assert.rejects(session[name](selector), isExplained);
+      }
+      session.select('>a/#').catch(() => {});
+      assert.deepEqual(await link.lines.next('the first command'), { n: 1, command: { select: { scope: '', selector: '>a/#', select: true } } });
     }));
 
   test('handlers receive the topics of their selectors, also those that were there before', () =>
@@ -517,27 +486,6 @@ describe('client', { concurrency: true }, () => {
       link.send({ n: 1, index: '0.0', refused: { code: 401, text: 'permission denied (401)' } });
       assert.equal((await refused).name, 'PermissionDenied');
       assert.throws(() => session.on('?(?=a)[//', () => {}), { name: 'InvalidSelector', code: 309 });
-    }));
-
-  test('the node learns what was handled, and waits while nobody reads', () =>
-    withSession(async (session, link) => {
-      const events = session.events();
-      session.select('?a//');
-      await select(link, item('1', 'a', 0));
-      await take(events, 1);
-      await events.next();
-      assert.equal(await link.seen.next('the initial values'), '1.0');
-      for (const entry of [5, 6, 7]) link.send({ p: `${entry}.0`, last: true, t: '1', v: entry });
-      await take(events, 1);
-      assert.equal(await link.seen.next('one event'), '5.0');
-      await new Promise((resolve) => setTimeout(resolve, 250));
-      assert.equal(link.seen.length, 0);
-      await take(events, 2);
-      assert.equal(await link.seen.next('all events'), '7.0');
-      // What nobody reads is handled when it arrives.
-      await events.return();
-      link.send({ p: '8.0', last: true, t: '1', v: 8 });
-      assert.equal(await link.seen.next('the newest event'), '8.0');
     }));
 
   test('many events of one position are reported again and again', () =>
@@ -849,7 +797,7 @@ describe('client', { concurrency: true }, () => {
         this.isClosed = true;
       }
     }
-    const connecting = connect('http://node.test', { WebSocket, connectTimeout: 120_000 });
+    const connecting = connect('http://node.test', { WebSocket, connectTimeout: 120_000, renewSession: false });
     // The second round does not wait for the first socket.
     const [first, second] = [await sockets.next('a socket'), await sockets.next('a second round', 25_000)];
     assert.ok(!first.isClosed);
@@ -909,21 +857,13 @@ describe('client', { concurrency: true }, () => {
       session.select('?.*//');
       await select(link, ...paths.map((path, at) => item(`${at}`, path, 1)));
       await take(events, paths.length);
-      const refused = [];
       for (const { selector, yes, no } of cases) {
         const selected = new Set();
-        try {
-          session.on(selector, (path) => selected.add(path));
-        } catch (error) {
-          refused.push(`${error.code} ${selector}`);
-          continue;
-        }
+        session.on(selector, (path) => selected.add(path));
         await undefined;
         const found = (path) => selected.has(path);
         assert.deepEqual([yes.filter(found), no.filter(found)], [yes, []], selector);
       }
-      // JavaScript has no flags within an expression.
-      assert.deepEqual(refused, ['309 ?(?i)abc/d']);
     }));
 });
 
@@ -959,7 +899,7 @@ test('a stall of the program makes a resume open no further socket', async () =>
     close() {}
   }
   const pause = () => new Promise((resolve) => setTimeout(resolve, 1));
-  const session = await connect(['http://a.test', 'http://b.test', 'http://c.test'], { WebSocket });
+  const session = await connect(['http://a.test', 'http://b.test', 'http://c.test'], { WebSocket, renewSession: false });
   await pause();
   sockets[0].onclose();
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_100);

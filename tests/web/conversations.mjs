@@ -50,7 +50,7 @@ class Conversation {
     if (verb === 'connects') {
       this.isQuick = words.includes('quickly');
       const heartbeat = this.isQuick ? 1_000 : undefined;
-      this.connecting = connect(this.nodes.n1.url, { principal: 'a', password: 'b', heartbeat });
+      this.connecting = connect(this.nodes.n1.url, { principal: 'a', password: 'b', heartbeat, renewSession: false });
       this.connecting.catch(() => {});
       return;
     }

@@ -27,7 +27,7 @@ function apply(session, n, command) {
     return { n, index: append() };
   }
   if (command.remove_topics) return { n, index: append(), reply: { removed: { count: 0 } } };
-  const { path, specification, value } = command.add_topic ?? command.set_topic;
+  const { path, value, add, specification = add && { type: Object.keys(value)[0] } } = command.add_topic ?? command.set_topic;
   let topic = cluster.topics.get(path);
   if (!topic && !specification) return { n, index: append(), refused: { code: 301, text: 'no such topic' } };
   const events = [];

@@ -51,7 +51,7 @@ async function logInByTicket(page) {
   }
 }
 
-/** Two handlers select one topic at two paths: it is delivered at the first, as docs/clients/javascript.md says. */
+/** Two handlers select one topic at two paths: it is delivered at the first, as docs/guides/session-trees.md says. */
 async function selectAtTwoPaths() {
   quorate(['session-trees', 'put', 'metals', '--row', 'all => prices']);
   const session = await connect(node, { principal: 'admin', password: QUORATE_PASSWORD });

@@ -12,16 +12,13 @@ export interface ProviderProps extends Omit<Options, 'ticket'> {
   children?: ReactNode;
 }
 
-/**
- * Keeps a session open for the hooks below it, and opens a new one if the session expires. To log in as another user,
- * give it another `key`.
- */
+/** Keeps a session open for the hooks below it. To log in as another user, give it another `key`. */
 export function QuorateProvider(props: ProviderProps): ReactElement;
 
 export interface SessionState {
   /**
-   * `connecting`: there is no session yet, or a new one is being opened. `reconnecting`: the session is moving to
-   * another node. `closed`: the credentials were refused, or the session was closed; no new one is opened.
+   * `connecting`: there is no session yet. `reconnecting`: the session is moving to another node, or is being
+   * renewed. `closed`: the credentials were refused, or the session was closed; no new one is opened.
    */
   status: 'connecting' | 'connected' | 'reconnecting' | 'closed';
   /** Why the last session has ended, or the last attempt has failed. */

@@ -1,22 +1,18 @@
-// Keeps a session open for a page: opens a new one when it has expired, and closes it when the page is left.
+// Keeps a session open for a page: connects until a node answers, and closes it when the page is left.
 
 import { QuorateError, connect } from 'quorate';
 
 const PAUSE_MS_MIN = 500;
 const PAUSE_MS_MAX = 30_000;
-/** The session or its credentials have expired. After other refusals, a new session would be against somebody's will. */
-const EXPIRED = [201, 206, 222, 225];
 
 /** @type {Hooks.Kept} */
 export const CONNECTING = { state: { status: 'connecting' } };
 
 /** @param {unknown} error @param {Api.Options} options */
 function isWorthRepeating(error, { token }) {
-  if (error instanceof QuorateError && error.name === 'UserChanged') return false;
-  // Without a code, the network or the token callback has failed.
-  if (!(error instanceof QuorateError) || error.code === 0 || EXPIRED.includes(error.code)) return true;
+  if (!(error instanceof QuorateError)) return false;
   // 106: too many attempts from this address. 408: the callback may have a newer token by then.
-  return error.code === 106 || (error.code === 408 && typeof token === 'function');
+  return ['Unreachable', 'NoToken'].includes(error.name) || error.code === 106 || (error.code === 408 && typeof token === 'function');
 }
 
 /**
@@ -52,10 +48,9 @@ function run(urls, latest, report) {
   let timer = setTimeout(open);
 
   /** @param {unknown} [reason] none if the program has closed the session */
-  function ended(reason) {
+  function ended(reason, repeats = false) {
     if (isStopped) return;
     const error = reason === undefined || reason instanceof Error ? reason : new Error(String(reason));
-    const repeats = error && isWorthRepeating(error, latest());
     report({ state: { status: repeats ? 'connecting' : 'closed', error } });
     if (!repeats) return;
     timer = setTimeout(open, (pause * (1 + Math.random())) / 2);
@@ -65,28 +60,29 @@ function run(urls, latest, report) {
   async function open() {
     const options = latest();
     const kind = options.ticket ? 'ticket' : 'token';
+    let isCalling = false;
     // The callback of the newest render, which may close over newer state.
     const newest = async () => {
       const source = latest()[kind] ?? '';
-      return typeof source === 'function' ? source() : source;
+      isCalling = true;
+      const credential = await (typeof source === 'function' ? source() : source);
+      isCalling = false;
+      return credential;
     };
     try {
       current = await connect(urls, typeof options[kind] === 'function' ? { ...options, [kind]: newest } : options);
     } catch (error) {
-      return ended(error ?? 'the token callback has failed');
+      // A callback fails while its backend is unreachable.
+      return ended(error ?? 'the token callback has failed', (isCalling && !(error instanceof QuorateError)) || isWorthRepeating(error, latest()));
     }
     const session = current;
     if (isStopped) return session.close();
-    const opened = Date.now();
     /** @param {Hooks.SessionState['status']} status */
     const show = (status) => isStopped || report({ session, state: { status } });
     session.addEventListener('disconnected', () => show('reconnecting'));
     session.addEventListener('reconnected', () => show('connected'));
-    session.addEventListener('closed', ({ error }) => {
-      // Sessions that end at once count as failed attempts.
-      if (Date.now() - opened > PAUSE_MS_MAX) pause = PAUSE_MS_MIN;
-      ended(error);
-    });
+    // The session renews itself wherever a new one would not overrule somebody's decision.
+    session.addEventListener('closed', ({ error }) => ended(error));
     return show('connected');
   }
 

@@ -12,7 +12,7 @@ const NAMES = {
   306: 'UnsatisfiedConstraint', 308: 'ValueTooLarge', 309: 'InvalidSelector', 312: 'HistoryPurged',
   313: 'ExclusiveWriter', 314: 'OverlappingWriter', 324: 'QuotaExceeded', 325: 'InvalidTransaction',
   310: 'InvalidConstraint', 318: 'NotTimeSeries', 319: 'NoSuchEvent', 320: 'EventTooEarly', 326: 'KeyReused',
-  327: 'InvalidKey', 328: 'TooManyKeys', 401: 'PermissionDenied',
+  327: 'InvalidKey', 328: 'TooManyKeys', 329: 'InvalidPatch', 330: 'PatchFailed', 401: 'PermissionDenied',
   402: 'BadCredentials', 403: 'AnonymousRefused', 408: 'TokenExpired', 409: 'CredentialsRevoked', 506: 'Deadline',
   601: 'HandlerExists', 602: 'NoHandler', 603: 'RequestLost', 604: 'RequestTimeout', 605: 'RequestRejected',
   606: 'NoRequestStream', 607: 'HandlerBusy', 608: 'IncompatibleType', 609: 'NotConnected',
@@ -28,6 +28,26 @@ export class QuorateError extends Error {
     this.code = code;
   }
 }
+
+/** A handler throws this to tell the sender why it refuses. The text of any other error stays in the handler's process. */
+export class Rejection extends Error {
+  name = 'Rejection';
+}
+
+/** The refusals that concern the path of a call. */
+const ABOUT_PATH = [301, 302, 305, 306, 308, 313, 318, 319, 401, 602];
+
+/**
+ * Adds the path to a refusal that lacks it, and the remedy for its code.
+ * @type {<T>(path: string, call: Promise<T>, remedies?: Record<number, string>) => Promise<T>}
+ */
+export const about = (path, call, remedies = {}) =>
+  call.catch((error) => {
+    if (!(error instanceof QuorateError) || !(ABOUT_PATH.includes(error.code) || error.code in remedies)) throw error;
+    const named = error.message.split(/[\s"'`:;,]+/).includes(path) ? error.message : `${path}: ${error.message}`;
+    const text = error.code in remedies ? `${named}; ${remedies[error.code]}` : named;
+    throw Object.assign(new QuorateError(error.code, text), { ...error, path });
+  });
 
 /** @param {Wire.Refusal} refusal */
 export const errorOf = ({ code, text, step, path }) => Object.assign(new QuorateError(code, text), step && { step, path });

@@ -27,9 +27,44 @@ function valueBytes(command) {
   return new Blob([value?.string ?? JSON.stringify(value?.json ?? null)]).size;
 }
 
-/** @param {Api.TopicType} type @param {unknown} value */
-export function encode(type, value) {
-  if (value === undefined || value === null) return { [type]: null };
+/** `JSON.stringify` would turn these into `{}`, or lose their bytes. */
+const NOT_JSON = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Blob];
+
+/** The first part of a value that JSON would drop or replace, in words. @param {unknown} value */
+function lostInJson(value) {
+  /** @type {string | undefined} */
+  let lost;
+  JSON.stringify(value, /** @this {Record<string, unknown>} */ function (key, part) {
+    if (typeof part === 'number' && !Number.isFinite(part)) lost ??= String(part);
+    else if (['function', 'symbol', 'bigint'].includes(typeof part)) lost ??= `a ${typeof part}`;
+    else if (part === undefined && Array.isArray(this)) lost ??= 'undefined in an array';
+    else if (part === null && this[key] instanceof Date) lost ??= 'an invalid Date';
+    else if (typeof part === 'object' && (ArrayBuffer.isView(part) || NOT_JSON.some((kind) => part instanceof kind))) lost ??= part.constructor.name;
+    return lost ? undefined : part;
+  });
+  return lost;
+}
+
+/** What each type needs instead of a value that does not fit it. @type {Record<Api.TopicType, (value: any) => string | false | undefined>} */
+const MISFITS = {
+  json(value) {
+    const lost = lostInJson(value);
+    return lost && `JSON cannot hold ${lost}; convert it first`;
+  },
+  string: (value) => (typeof value !== 'string' || /\p{Cs}/u.test(value)) && 'pass a string of whole characters',
+  int64: (value) => !Number.isSafeInteger(value) && !(typeof value === 'bigint' && BigInt.asIntN(64, value) === value) &&
+    'pass a safe integer, or a bigint of at most 64 bits',
+  double: (value) => typeof value !== 'number' && 'pass a number',
+  binary: (value) => typeOf(value) !== 'binary' && 'pass a Uint8Array, for example from a TextEncoder',
+};
+
+/** Throws unless the value fits the type. @param {Api.TopicType} type @param {unknown} value @param {string} path @returns {Wire.Typed} */
+export function encode(type, value, path) {
+  if (!Object.hasOwn(MISFITS, type)) throw new TypeError(`${path}: "${type}" is no type; the types are ${Object.keys(MISFITS).join(', ')}`);
+  if (value === undefined) throw new TypeError(`${path}: the value is undefined; pass null if that is meant`);
+  if (value === null) return { [type]: null };
+  const remedy = MISFITS[type](value);
+  if (remedy) throw new TypeError(`${path}: the value does not fit the type ${type}: ${remedy}`);
   if (type === 'binary') {
     const view = /** @type {ArrayBuffer & Partial<DataView>} */ (value);
     const bytes = new Uint8Array(view.buffer ?? view, view.byteOffset ?? 0, view.byteLength);

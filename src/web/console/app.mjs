@@ -11,6 +11,8 @@ const load = (name) => import(`./pages/${name}.mjs`);
 // It arrives while the session is opened.
 load(PAGES.includes(route().page) ? route().page : PAGES[0]).catch(() => {});
 const STATUS_MS = 2000;
+/** Pages read again by themselves, so a read that hangs should fail early. */
+const READ_MS = 10_000;
 /** Wrong credentials, or none: the cookie is old or missing. */
 const UNKNOWN = [402, 403];
 /** States in which somebody has to do something. */
@@ -38,14 +40,14 @@ let shown;
 
 const context = /** @type {Context} */ ({
   /** Without a quorum too: then the frame says how old the answer may be. */
-  read: (/** @type {string | object} */ query) => session.read(query, { level: 'stale' }),
+  read: (/** @type {string | object} */ query) => session.read(query, { level: 'stale', timeout: READ_MS }),
   command: async (command) => Object.values((await session.command(command)).reply ?? {})[0],
   /** Calls `take` with each event of the selected topics. Gives a function that ends it. */
   watch(selector, take, failed) {
     try {
       return session.on(selector, (path, value, event) => take(event), failed);
     } catch (error) {
-      // A browser does not know every expression that the nodes know.
+      // The client refuses some invalid selectors itself.
       failed(/** @type {Error} */ (error));
       return undefined;
     }
@@ -128,7 +130,8 @@ async function open() {
   }
   // A logout closes the session before its answer has deleted the cookie.
   await loggingOut?.catch(() => {});
-  session = await connect(urls).catch(async (error) => {
+  // The console starts over when its session ends, since the cookie may be gone or belong to somebody else by then.
+  session = await connect(urls, { renewSession: false }).catch(async (error) => {
     // A cookie that is no longer valid would be audited as a refusal at every visit.
     if (UNKNOWN.includes(error.code)) await fetch('/v1/logout', { method: 'POST' }).catch(() => {});
     throw error;

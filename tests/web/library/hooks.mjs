@@ -62,6 +62,12 @@ test('refusals are reported', async (t) => {
   const refused = render(t, { url, principal: 'admin', password: 'wrong' }, useSessionState);
   await until(() => refused.now()?.status === 'closed');
   assert.equal(refused.now().error.name, 'BadCredentials');
+  const mistaken = render(t, { url, renew: true }, useSessionState);
+  await until(() => mistaken.now()?.status === 'closed');
+  assert.match(mistaken.now().error.message, /no option "renew"/);
+  const offline = render(t, { url, token: () => Promise.reject(new TypeError('fetch failed')) }, useSessionState);
+  await until(() => offline.now()?.error);
+  assert.equal(offline.now().status, 'connecting');
 });
 
 test('presence changes its value without leaving, and ends with the component or the session', async (t) => {
@@ -109,14 +115,14 @@ test('a position is rendered as a whole, and an expired session is replaced', as
   assert.deepEqual(torn, []);
 
   link.send({ close: { code: 222, text: 'expired' } });
-  await until(() => page.now().status === 'connecting');
+  await until(() => page.now().status === 'reconnecting');
   const next = await node.connections.next('a new connection');
   assert.equal((await next.welcome({ session: '0000000000002233' })).resume, undefined);
   assert.equal((await next.lines.next('a selection')).command.select.selector, '?a/');
   await until(() => page.now().status === 'connected');
 });
 
-test('with renewSession, the hooks keep their values and presence moves to the new session', async (t) => {
+test('in a renewal, the hooks keep their values and presence moves to the new session', async (t) => {
   const { relay, admin, expire, options } = await behindRelay(t);
   await admin.set('hooked/count', 1);
   for (const value of 'abc') await admin.set('hooked/series', value, { properties: { TIME_SERIES: 'true', TIME_SERIES_RETAINED_RANGE: 'limit 100' } });

@@ -46,13 +46,13 @@ export async function behindRelay(test) {
     relay.isFrozen = true;
     await until(async () => (await admin.sessions()).every((session) => session.id !== id));
   };
-  return { relay, admin, expire, options: { ...ADMIN, WebSocket, renewSession: true, reconnectTimeout: 500 } };
+  return { relay, admin, expire, options: { ...ADMIN, WebSocket, reconnectTimeout: 500 } };
 }
 
 /** Runs the JavaScript blocks of a page in docs/clients, or of one of its sections, with these variables. */
 export function runExamples(page, heading, variables) {
   const text = readFileSync(new URL(`../../../docs/clients/${page}`, import.meta.url), 'utf8');
   const section = heading ? text.split(/^#+ /m).find((part) => part.startsWith(`${heading}\n`)) : text;
-  const code = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block).join('');
+  const code = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block.replace(/^import .*$/gm, '')).join('');
   return new (async () => {}).constructor(...Object.keys(variables), code)(...Object.values(variables));
 }

@@ -60,7 +60,7 @@ test('a write that times out after it was sent keeps its place', async (t) => {
   await session.set('timed', 2, { ifValue: 1, ...patient });
 });
 
-test('a close by an operator, a takeover, and an expiry without the option are final', async (t) => {
+test('a close by an operator, a takeover, and an expiry without renewal are final', async (t) => {
   const { relay, admin, expire, options } = await behindRelay(t);
   const named = { ...options, properties: { $ClientId: 'only' } };
   const closeUnnoticed = async ({ id }) => {
@@ -115,4 +115,43 @@ test('an authentication handler and a waiting lock continue in the new session',
   await held.release();
   assert.ok(await (await waiting).isHeld());
   await until(async () => JSON.stringify(await admin.read({ locks: null })).includes(`authenticator:renewed@${session.id}`));
+});
+
+test('a subscription that is made while the session has expired unnoticed is loaded', async (t) => {
+  const { relay, admin, expire, options } = await behindRelay(t);
+  const session = await open(t, options);
+  await admin.set('unnoticed', 1);
+  await expire(session);
+  const calls = [];
+  session.on('unnoticed', (_, value) => calls.push(value), assert.ifError, () => calls.push('loaded'));
+  relay.cut();
+  await until(() => calls.includes('loaded'));
+  assert.deepEqual(calls, [1, 'loaded']);
+});
+
+test('an exclusive writer loses its branch with the connection, and an unheard loss is logged', async (t) => {
+  const { relay, admin, options } = await behindRelay(t);
+  const { mock } = t.mock.method(console, 'warn', () => {});
+  const session = await open(t, { ...options, reconnectTimeout: 60_000 });
+  const [writer, lock] = [await session.exclusiveWriter('standby'), await session.lock('standby')];
+  const standby = admin.exclusiveWriter('standby');
+  relay.cut();
+  await nextEvent(session, 'reconnected');
+  await (await standby).release();
+  assert.deepEqual([await writer.isHeld(), await lock.isHeld()], [false, true]);
+  assert.deepEqual(mock.calls.map((call) => call.arguments), [['quorate: the lock writer:standby was lost']]);
+  const again = await session.exclusiveWriter('standby');
+  const lost = nextEvent(session, 'lockLost');
+  relay.cut();
+  assert.deepEqual([(await lost).lock, mock.callCount()], [again, 1]);
+});
+
+test('a registration that times out leaves no handler behind', async (t) => {
+  const { relay, admin, options } = await behindRelay(t);
+  const session = await open(t, { ...options, reconnectTimeout: 60_000, timeout: 200 });
+  relay.isFrozen = true;
+  await assert.rejects(session.handleRequests('belated', () => 1), { name: 'Deadline' });
+  relay.cut();
+  await session.set('belated', 1, { timeout: Infinity });
+  await assert.rejects(admin.request('belated', 1, { timeout: 1_000 }), { name: 'NoHandler', path: 'belated' });
 });

@@ -76,10 +76,12 @@ test('changes of credentials wait for a renewal that was sent, and for each othe
   link.send({ r, reply: { index: '1.0', answer: 'configured' } });
   for (const expected of [{ token: 'other' }, 'anonymous']) {
     let line;
+    // The stopped renewal may still ask for the session's user.
     do line = await link.lines.next('a read');
     while (!line.read.query.reauthenticate);
     assert.deepEqual(line.read.query.reauthenticate, expected);
     link.send({ r: line.r, reply: { index: '1.0', answer: 'configured' } });
+    await answer(link, 'session_info', { session: {} });
   }
   await Promise.all(changes);
 });
@@ -117,4 +119,22 @@ test('a renewal does not switch the user', async (t) => {
   assert.equal((await nextEvent(session, 'closed')).error.name, 'UserChanged');
   await unsent;
   assert.deepEqual(await link.lines.next('a goodbye'), { goodbye: true });
+});
+
+test('an undecided login is repeated, and a fixed token ends its session with the expiry', async (t) => {
+  const node = await FakeNode.start();
+  t.after(() => node.stop());
+  const refuse = async (code) => {
+    const link = await node.connections.next('a connection');
+    await link.lines.next('a hello');
+    link.send({ refused: { code } });
+  };
+  const connecting = connect(node.url, { token: 'fixed' });
+  await refuse(506);
+  const link = await node.connections.next('another connection');
+  await link.welcome();
+  const closed = nextEvent(await connecting, 'closed');
+  link.send({ close: { code: 225 } });
+  for (const code of [506, 408]) await refuse(code);
+  assert.equal((await closed).error.name, 'CredentialsExpired');
 });

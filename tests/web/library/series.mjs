@@ -107,12 +107,9 @@ test('conditions decide about a write', async (t) => {
   assert.deepEqual(await session.fetch('guarded/none'), []);
 });
 
-test('an unknown option draws one warning, and a large value its own error', async (t) => {
+test('an unknown option and a large value have their own errors', async (t) => {
   const session = await open(t);
-  const { mock } = t.mock.method(console, 'warn', () => {});
-  for (const value of [1, 2]) await session.set('warned', value, { transient: true, timeout: 30_000 });
-  assert.equal(mock.callCount(), 1);
-  assert.match(mock.calls[0].arguments[0], /"transient"; use publish/);
+  await assert.rejects(session.set('warned', 1, { transient: true }), /"transient"; use publish/);
   for (const value of ['é'.repeat(600_000), new Uint8Array(2 ** 20 + 1)]) await assert.rejects(session.set('large', value), { code: 308 });
   await session.set('large', new Uint8Array(2 ** 20));
 });
@@ -120,7 +117,7 @@ test('an unknown option draws one warning, and a large value its own error', asy
 test('the examples of the manual run', async (t) => {
   const session = await open(t);
   let drawn = [];
-  await runExamples('javascript-series.md', '', { session, draw: (events) => (drawn = valuesOf({ events })) });
+  await runExamples('javascript.md', 'Time series', { session, draw: (events) => (drawn = valuesOf({ events })) });
   await until(() => drawn[0]?.text === 'Hello');
   await runExamples('javascript.md', 'Conditions', { session });
   assert.equal((await session.fetch('auctions/lamp'))[0].value.bid, 120);

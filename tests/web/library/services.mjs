@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { below, connect } from '../../../clients/javascript/quorate.mjs';
-import { ADMIN, applyRules, open, until, url } from './node.mjs';
+import { Rejection, below, connect } from '../../../clients/javascript/quorate.mjs';
+import { ADMIN, applyRules, open, runExamples, until, url } from './node.mjs';
 
 test('a request reaches its handler with its type and sender', async (t) => {
   const [server, client] = [await open(t), await open(t)];
@@ -23,7 +23,8 @@ test('a request reaches its handler with its type and sender', async (t) => {
 test('a handler that fails rejects the request and keeps its session', async (t) => {
   const [server, client] = [await open(t), await open(t)];
   const replies = {
-    throws: () => Promise.reject(new Error(`no${'😀'.repeat(510)}x😀`)),
+    refuses: () => Promise.reject(new Rejection(`no${'😀'.repeat(510)}x😀`)),
+    throws: () => Promise.reject(new Error('a secret')),
     number: () => 1,
     half: () => '\ud800',
     large: () => 'x'.repeat(1024 * 1024 + 1),
@@ -33,10 +34,14 @@ test('a handler that fails rejects the request and keeps its session', async (t)
     good: () => 'yes',
   };
   await server.handleRequests('faulty', (name) => replies[name](), { type: 'json', replyType: 'string' });
-  const messages = { throws: /no😀/, number: /type string/, half: /type string/, large: /limit/, escaped: /308/, bare: /text/ };
-  for (const [name, message] of Object.entries(messages)) {
-    await assert.rejects(client.request('faulty', name), { name: 'RequestRejected', message });
+  const { mock } = t.mock.method(console, 'error', () => {});
+  await assert.rejects(client.request('faulty', 'refuses'), { name: 'RequestRejected', message: /no😀/ });
+  const logged = { throws: /a secret/, number: /type string/, half: /type string/, large: /limit/, escaped: /308/, bare: /^$/ };
+  for (const [name, message] of Object.entries(logged)) {
+    await assert.rejects(client.request('faulty', name), (error) => error.code === 605 && /handler has failed/.test(error.message) && !message.test(error.message));
+    assert.match(mock.calls.at(-1).arguments[1].message ?? '', message);
   }
+  assert.equal(mock.callCount(), Object.keys(logged).length);
   await assert.rejects(client.request('faulty', 'never', { timeout: 100 }), { name: 'RequestTimeout' });
   await assert.rejects(client.request('faulty', 'good', { type: 'string' }), { name: 'IncompatibleType' });
   assert.equal(await client.request('faulty', 'good'), 'yes');
@@ -118,6 +123,7 @@ test('sessions are listed, watched, changed, subscribed and closed', async (t) =
   assert.equal(await control.changeSessions(late.id, { set: { Floor: '3' }, addRoles: ['GUEST'] }), 1);
   assert.deepEqual(await next(), ['changed', late.id, '3']);
   assert.ok((await late.info()).roles.includes('GUEST'));
+  assert.deepEqual([(await control.sessionInfo(late.id)).properties.Floor, await control.sessionInfo('f'.repeat(16))], ['3', undefined]);
 
   await control.set('news/today', 'rain');
   const events = early.events();
@@ -149,6 +155,8 @@ test('an authentication handler allows, denies and abstains', async (t) => {
     bob: () => ({ deny: 'not today' }),
     cyd: () => undefined,
     dan: () => true,
+    fay: () => Promise.reject(new Rejection('on leave')),
+    gus: () => ({ allow: { valid_for: 1 } }),
     eve: () => Promise.reject(new Error('the directory is down')),
   };
   const handler = await server.handleAuthentication('staff', ({ principal }) => verdicts[principal](), (error) => failures.push(error));
@@ -156,10 +164,10 @@ test('an authentication handler allows, denies and abstains', async (t) => {
   const { principal, roles, properties } = await ann.info();
   assert.deepEqual([principal, roles.includes('OPERATOR'), properties.Floor], ['ann', true, '2']);
   assert.ok(properties.$ExpiryTime);
-  for (const name of ['bob', 'cyd', 'dan', 'eve']) {
+  for (const name of ['bob', 'cyd', 'dan', 'eve', 'fay', 'gus']) {
     await assert.rejects(connect(url, { principal: name, password: 'x' }), { name: 'BadCredentials' }, name);
   }
-  assert.deepEqual(failures.map(({ message }) => message), ['the directory is down']);
+  assert.deepEqual(failures.map(({ message }) => message.split(';')[0]), ['the directory is down', 'allow has no option "valid_for"']);
   await ann.reauthenticate(ADMIN);
   assert.equal((await ann.info()).principal, 'admin');
   await handler.close();
@@ -219,4 +227,12 @@ test('a waiting change of a session is overtaken neither by a write nor by close
   await control.close();
   assert.deepEqual(await Promise.all(calls), [1, 18, 1, 1]);
   assert.equal((await written).properties.Turn, '3');
+});
+
+test('the examples of the manual run', async (t) => {
+  const [session, other] = [await open(t), await open(t)];
+  const replies = [];
+  await runExamples('javascript.md', 'Requests', { session, other, Rejection, console: { log: (reply) => replies.push(reply) } });
+  await runExamples('javascript.md', 'Locks and exclusive writers', { session, makeReport: () => 'all is well' });
+  assert.deepEqual([...replies, (await session.get('reports/newest')).value], ['Hello Ann, from admin', 'all is well']);
 });

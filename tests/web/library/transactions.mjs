@@ -31,8 +31,8 @@ test('a transaction is applied completely, or names its failing step', async (te
 
   await assert.rejects(session.transact([{ remove: 'tx/stock', ifVersion: undefined }]), { code: 306 });
   await assert.rejects(session.transact([{ set: 'tx/none', value: 1, create: false }]), { code: 301 });
-  await assert.rejects(session.transact([{ set: 'tx/stock', value: 10 }]), { step: 1 });
-  await session.transact([{ set: 'tx/stock', value: 10, type: stock.type }]);
+  await assert.rejects(session.transact([{ set: 'tx/stock', value: 10.5 }]), { step: 1 });
+  await session.transact([{ set: 'tx/stock', value: 10 }]);
   for (const step of [{ remove: 'a', ifversion: '1.0' }, { check: 'a' }, { remove: 'a', ifMissing: false }, { remove: 'a', lock: undefined }, { set: 'a' }, { set: 'a', value: 1, remove: 'b' }, {}]) {
     await assert.rejects(session.transact([step]), { name: 'InvalidTransaction', step: 1 });
   }

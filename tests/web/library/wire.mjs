@@ -68,7 +68,7 @@ test('a history says whether requested values were purged', async (t) => {
 test('a session is renewed after a restore, at lower positions', async (t) => {
   const answers = [(link) => link.welcome({ last_request: 0 }), (link) => link.send({ refused: { code: 201, cluster: '1', lineage: '10' } })];
   for (const answer of answers) {
-    const { node, link, session, values } = await subscribed(t, { token: 'fixed', renewSession: true });
+    const { node, link, session, values } = await subscribed(t, { token: 'fixed' });
     const renewed = nextEvent(session, 'sessionRenewed');
     link.cut();
     await answer(await node.connections.next('a resume'));

@@ -11,6 +11,7 @@ declare global {
     type Allowance = Declared.Allowance;
     type Condition = Declared.Condition;
     type History = Declared.History;
+    type Properties = Declared.Properties;
     type ReadOptions = Declared.ReadOptions;
     type SeriesEvent = Declared.SeriesEvent;
     type SeriesPage = Declared.SeriesPage;
@@ -117,6 +118,11 @@ declare global {
       bytes?: Uint8Array;
       h?: Record<string, string>;
       transient?: boolean;
+      last?: boolean;
+      /** Its command has written only one topic. */
+      single?: boolean;
+      /** Added by the client: the length of the line. */
+      length: number;
     }
 
     /** A line of the event stream, or an initial value. */
@@ -126,7 +132,6 @@ declare global {
       /** Only beside `item`. */
       version: Position;
       t?: string;
-      last?: boolean;
       progress?: boolean;
       item?: Topic;
       bulk_end?: object;
@@ -218,11 +223,7 @@ declare global {
       close?: Refusal;
     }
 
-    /** A command, as far as the client looks into it. */
-    interface Command {
-      [name: string]: unknown;
-      remove_topics?: { selector: string; from?: string };
-    }
+    type Command = Record<string, unknown>;
 
     interface Rows {
       rows: Declared.Topic[];
@@ -243,6 +244,7 @@ declare global {
     type Connection = import('../../../clients/javascript/src/connection/connection.mjs').Connection;
     type Reads = import('../../../clients/javascript/src/connection/reads.mjs').Reads;
     type Deliveries = import('../../../clients/javascript/src/topics/deliveries.mjs').Deliveries;
+    type Loop = import('../../../clients/javascript/src/topics/loop.mjs').Loop;
     type Locks = import('../../../clients/javascript/src/services/locks.mjs').Locks;
 
     /** The parameters and the result of a method of `Session`, for the function that does its work. */
@@ -254,11 +256,14 @@ declare global {
     type Receivers = Record<'requests' | 'missing_topics' | 'session', Map<string, Receiver>>;
 
     type Handler = (event: Api.TopicEvent & { value?: unknown }) => void;
-    type Selects = (path: string) => boolean;
     type Step = Partial<Declared.CheckStep & Declared.SetStep & Declared.PublishStep & Declared.RemoveStep & Declared.DoneStep>;
-    type Emit = (event: Api.Event, topic?: Topic) => void;
+    type Emit = (event: Api.Event, topic?: Topic, cost?: Cost) => void;
+    /** `isRead`: a loop receives the event too. */
+    type Notify = (event: Api.Event, isRead: boolean) => void;
+    /** The topic that a condition tests. */
+    type Subject = { path: string; type: Api.TopicType };
     type Failure = Api.Error & Wire.Rejection & { isFinal?: boolean };
-    type Options = Api.Options & { WebSocket: SocketClass };
+    type Options = Api.Options & { WebSocket: SocketClass; timeout: number; renewSession: boolean; mayProbe: boolean };
     type SocketClass = new (url: string, protocols: string[]) => Socket;
 
     /** As much of a WebSocket as the client uses. */
@@ -288,7 +293,7 @@ declare global {
       isCovered?: boolean;
       isDelivered?: boolean;
       isQuiet?: boolean;
-      done?(): void;
+      done?: (() => void)[];
     }
 
     interface Resume {
@@ -296,14 +301,35 @@ declare global {
       initial_missing: boolean;
     }
 
-    /** A reader of `events()`. */
-    interface Loop {
-      events: [Api.Event | Api.Event[], Position | undefined][];
-      /** In a loop over batches, the events of the batch that has not ended. */
-      open?: Api.Event[];
-      left: number;
-      taken?: Position;
-      wake(value?: unknown): void;
+    /** A selector that is not a set. All its topics are at or below `root`; with `isPath`, only at it. */
+    interface Member {
+      root: string;
+      isPath?: boolean;
+      selects(path: string): boolean;
+    }
+
+    /** A call of `on`. */
+    interface Route {
+      number: number;
+      members: Member[];
+      handler: Handler;
+    }
+
+    /** What the flow control needs to know of an event. */
+    interface Cost {
+      bytes?: number;
+      /** It belongs to the current values of a selection. */
+      isCurrent?: boolean;
+      /** The topic that keeps this value. */
+      storedIn?: Topic;
+      isSkippable?: boolean;
+    }
+
+    type Queued = Cost & { event: Api.Event; bytes: number };
+
+    interface QueueEntry {
+      parts: Queued[];
+      time: number;
     }
 
     interface Outcome {
@@ -314,8 +340,6 @@ declare global {
 
     interface Sequels {
       next?: (reply?: Wire.Reply) => Wire.Command | '' | undefined;
-      instead?: (code: number) => Wire.Command | false;
-      isAhead?: boolean;
       timeout?: number;
       /** Called if a renewed session is refused this registration. */
       lost?(error: Api.Error): void;
@@ -340,14 +364,11 @@ declare global {
       text: string;
       /** Under which it was sent last. */
       number: number;
-      /** The first update of its path, which adds the topic if there is none. */
-      isFirst?: boolean;
       isExpired?: boolean;
       isPartlyApplied?: boolean;
       refused?: Wire.Refusal;
       answer: Promise<Outcome>;
-      /** Without an outcome: an addition that was left out. */
-      resolve(outcome?: Outcome): void;
+      resolve(outcome: Outcome): void;
       reject(error: unknown): void;
     }
 

@@ -38,6 +38,8 @@ export class Channel {
   login = new Login({});
   /** The session with `id` has ended, and its successor is not open yet. */
   isRenewing = false;
+  /** Why the last session has ended. @type {QuorateError | undefined} */
+  #loss;
   /** The session has a new token, and the cluster has not confirmed that the user is the same. */
   holdsCalls = false;
   /** How long the cluster keeps the session without a connection. */
@@ -51,11 +53,11 @@ export class Channel {
   #liveness = new Liveness(this);
   #deliveries;
 
-  /** @param {string[]} urls @param {Own.Options} options @param {EventTarget} target receives the session's events */
-  constructor(urls, options, target) {
+  /** @param {string[]} urls @param {Own.Options} options @param {Own.Notify} notify receives the session's events */
+  constructor(urls, options, notify) {
     this.#options = options;
-    this.search = new Search(this, urls, options.WebSocket);
-    this.subscriptions = new Subscriptions(this, target);
+    this.search = new Search(this, urls, options);
+    this.subscriptions = new Subscriptions(this, notify);
     this.#deliveries = this.subscriptions.deliveries;
     this.commands = new Commands(this, this.#deliveries, options);
     this.reads = new Reads(this, options.timeout);
@@ -83,7 +85,7 @@ export class Channel {
   }
 
   get mayRenew() {
-    return Boolean(this.#options.renewSession) && this.isOpen && this.login.isRepeatable;
+    return this.#options.renewSession && this.isOpen && this.login.isRepeatable;
   }
 
   checkOpen() {
@@ -118,10 +120,7 @@ export class Channel {
 
   /** @param {Wire.Line} line @param {Own.Connection} link */
   #take(line, link) {
-    if (!this.#deliveries.expand(/** @type {Wire.Event} */ (line))) {
-      this.#wantsDeltas = false;
-      this.lose(link);
-    } else if (line.p !== undefined || line.item || line.bulk_end) {
+    if (line.p !== undefined || line.item || line.bulk_end) {
       this.subscriptions.take(/** @type {Wire.Event} */ (line), link);
     } else if (line.ok || line.n !== undefined) {
       this.commands.take(line);
@@ -153,6 +152,12 @@ export class Channel {
     }
   }
 
+  /** A delta has arrived without its base. @param {Own.Connection} link */
+  loseDeltas(link) {
+    this.#wantsDeltas = false;
+    this.lose(link);
+  }
+
   /** @param {Own.Connection} link @param {Partial<Wire.Refusal>} close */
   lose(link, { code, text } = link.reason ?? {}) {
     if (link !== this.link) return;
@@ -177,6 +182,7 @@ export class Channel {
     this.link = undefined;
     link?.close();
     this.isRenewing = true;
+    this.#loss = error;
     this.login.expire();
     this.commands.restart(error);
     this.reads.abandon(error);
@@ -271,7 +277,8 @@ export class Channel {
   refuse(refusal) {
     if (refusal.code === 206 && this.#secrets.length > 1) this.#secrets.shift();
     else if (this.hasSession && this.mayRenew) this.#renew(refusal);
-    else this.#finish(refusal);
+    // A fixed token that has expired cannot open another session, and its expiry is what the program must hear of.
+    else this.#finish(refusal.code === 408 && this.#loss?.code === 225 ? this.#loss : refusal);
   }
 
   /** @param {Own.Connection} connection @param {Wire.Welcome} welcome @param {Own.Resume} [resume] */
@@ -315,6 +322,7 @@ export class Channel {
     connection.heard = () => this.#liveness.notice(connection);
     if (connection.lines.length > 0) connection.heard();
     connection.take = (line) => this.#take(line, connection);
+    this.subscriptions.proceed();
     connection.pump();
     if (connection.isClosed) this.lose(connection);
     this.reads.flush();

@@ -2,7 +2,7 @@
 
 import { QuorateError, errorOf, unanswered } from '../errors.mjs';
 import { later } from '../positions.mjs';
-import { DELAY_MS_MAX } from '../time.mjs';
+import { DELAY_MS_MAX, within } from '../time.mjs';
 import { lineOf } from '../values.mjs';
 import { Registrations } from './registrations.mjs';
 
@@ -35,13 +35,11 @@ export class Commands {
   #isHeld = false;
   /** Queued commands that must not be sent yet. @type {Set<Own.Entry>} */
   #reserved = new Set();
-  /** Whether topics may be added; undefined until the first addition is answered. @type {boolean | undefined} */
-  mayAdd;
   #registrations;
   #timeout;
 
-  /** @param {Own.Channel} channel @param {Own.Deliveries} deliveries @param {Api.Options} options */
-  constructor(channel, deliveries, { timeout = Infinity, renewSession }) {
+  /** @param {Own.Channel} channel @param {Own.Deliveries} deliveries @param {Own.Options} options */
+  constructor(channel, deliveries, { timeout, renewSession }) {
     this.#timeout = timeout;
     this.#registrations = renewSession ? new Registrations() : undefined;
     this.#channel = channel;
@@ -100,9 +98,15 @@ export class Commands {
     return false;
   }
 
+  /** Limits the wait for a change that the client goes on attempting. @type {<T>(change: Promise<T>) => Promise<T>} */
+  async limited(change) {
+    const done = await within(this.#timeout, change.then((result) => ({ result })));
+    if (!done) throw unanswered(new QuorateError(506), true);
+    return done.result;
+  }
+
   /**
-   * `next(reply)` gives the command that continues this one, if any; `instead(code)` the one to send if this is refused.
-   * Both come before commands that the program gives later. `isAhead`: an update works without it if the topic exists.
+   * `next(reply)` gives the command that continues this one, if any. It comes before commands that the program gives later.
    * @param {Wire.Command} command @param {Own.Sequels} sequels
    */
   prepare(command, sequels = {}) {
@@ -111,8 +115,8 @@ export class Commands {
   }
 
   /** @param {Wire.Command} command @param {Own.Sequels} sequels */
-  #entryOf(command, { next, instead, isAhead, lost, timeout = this.#timeout } = {}) {
-    const entry = /** @type {Own.Entry} */ ({ text: lineOf(command), next, instead, isAhead, lost });
+  #entryOf(command, { next, lost, timeout = this.#timeout } = {}) {
+    const entry = /** @type {Own.Entry} */ ({ text: lineOf(command), next, lost });
     entry.answer = new Promise((resolve, reject) => Object.assign(entry, { resolve, reject }));
     if (timeout <= DELAY_MS_MAX) {
       const timer = setTimeout(() => this.#expire(entry), timeout);
@@ -142,7 +146,7 @@ export class Commands {
       return;
     }
     // Only its answer says whether it is complete.
-    this.#isHeld = Boolean(entry.next || (entry.isFirst && this.mayAdd === false));
+    this.#isHeld = Boolean(entry.next);
     this.#unsent.add(entry);
     this.flush();
   }
@@ -217,11 +221,7 @@ export class Commands {
     this.#again = [];
     this.#held.clear();
     this.#unsent.clear();
-    for (const entry of entries) {
-      if (entry.isExpired) continue;
-      if (entry.isAhead && this.mayAdd === false) entry.resolve();
-      else this.enqueue(entry);
-    }
+    for (const entry of entries) if (!entry.isExpired) this.enqueue(entry);
   }
 
   continue() {
@@ -259,7 +259,6 @@ export class Commands {
     });
     this.#commands.clear();
     this.#next = 1;
-    this.mayAdd = undefined;
     this.#requeue([...registrations, ...waiting]);
   }
 
@@ -292,19 +291,16 @@ export class Commands {
     // The node is about to say why the session has ended, which decides what becomes of the command.
     if (refused?.code === 201 && this.#channel.mayRenew) return;
     this.#commands.delete(number);
-    if (entry.isAhead) this.mayAdd = this.mayAdd !== false && refused?.code !== 401;
     this.#deliveries.answered(number, refused ? undefined : index);
     entry.refused = refused;
     entry.isPartlyApplied ||= !refused;
     if (!refused && this.#registrations && isSessionBound(entry)) this.#registrations.record(entry);
     if (!refused && !isSelection(entry)) this.#overtake();
-    const follows = refused ? entry.instead?.(refused.code) : entry.next?.(reply);
+    const follows = !refused && entry.next?.(reply);
     // 203: the roles have changed, and the command is void under this number.
     if (follows || refused?.code === 203) this.#repeat(entry, follows);
     else if (refused) entry.reject(errorOf(refused));
     else entry.resolve({ index, unchanged, reply });
-    // What is sent instead is refused for good.
-    if (refused && follows) entry.instead = undefined;
     this.#release();
   }
 

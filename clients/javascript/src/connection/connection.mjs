@@ -18,6 +18,7 @@ function parse(text) {
     // A number does not keep all digits.
     line.initial.request = BigInt(/** @type {string[]} */ (/"request":"?(\d+)/.exec(text))[1]);
   }
+  line.length = text.length;
   if (line.v !== undefined) line.bytes = baseOf(text);
   return line;
 }
@@ -32,6 +33,8 @@ export class Connection {
   overdue;
   /** @type {Wire.Line[]} */
   lines = [];
+  /** Events that wait for room in the program's loops, while other lines go on. @type {Set<Wire.Event>} */
+  held = new Set();
   /** Called for each message, even if it completes no line. @type {(() => void) | undefined} */
   heard;
   /** The start of a line that the next message continues. */
@@ -42,7 +45,6 @@ export class Connection {
   pings = [];
   #sentAt = 0;
   #receivedSinceSent = 0;
-  bytes = 0;
   silence = 0;
   isAwaited = false;
   isSilent = false;
@@ -92,7 +94,6 @@ export class Connection {
 
   /** @param {string} data */
   #receive(data) {
-    this.bytes += data.length;
     this.#receivedSinceSent += data.length;
     if (this.#receivedSinceSent >= KEEPALIVE_LENGTH && performance.now() - this.#sentAt >= KEEPALIVE_MS) this.send('\n');
     this.heard?.();

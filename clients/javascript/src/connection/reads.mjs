@@ -5,6 +5,7 @@ import { indexOf } from '../positions.mjs';
 import { DELAY_MS_MAX, abortable, sleep, within } from '../time.mjs';
 import { checked } from '../values.mjs';
 
+/** The limit of the reads that the client makes by itself, and repeats. */
 export const READ_MS = 10_000;
 /** How long a node holds a query that waits for something. */
 export const WAIT_MS = 4_000;
@@ -16,8 +17,8 @@ export class Reads {
   #reads = new Map();
   #number = 0;
 
-  /** @param {Own.Channel} channel */
-  constructor(channel, timeout = READ_MS) {
+  /** @param {Own.Channel} channel @param {number} timeout */
+  constructor(channel, timeout) {
     this.timeout = timeout;
     this.#channel = channel;
   }

@@ -1,6 +1,6 @@
 // The addresses of the nodes, and the search for one that serves the session.
 
-import { ENDED } from '../errors.mjs';
+import { ENDED, QuorateError } from '../errors.mjs';
 import { sleep, within, withinTurns } from '../time.mjs';
 import { Connection } from './connection.mjs';
 
@@ -13,6 +13,17 @@ const HELLO_STAGGER_MS = 2_000;
 const PAUSE_MS_MIN = 50;
 const PAUSE_MS_MAX = 1_000;
 const ADDRESSES_MAX = 64;
+const PROBE_MS = 5_000;
+
+/** Whether a node says that its port needs TLS. A WebSocket hides the answer to its handshake. @param {string} url */
+async function needsTls(url) {
+  const answer = await fetch(`${url.replace(/^ws/, 'http')}v1/ws`, { signal: AbortSignal.timeout(PROBE_MS) }).catch(() => {});
+  answer?.body?.cancel().catch(() => {});
+  return answer?.headers.get('quorate-error') === 'tls-required';
+}
+
+/** @param {string} url */
+const isPlain = (url) => /^(http|ws):/.test(url);
 
 export class Search {
   /** @type {string[]} */
@@ -27,11 +38,13 @@ export class Search {
   #turn = Promise.resolve();
   #channel;
   #Socket;
+  #mayProbe;
 
-  /** @param {Own.Channel} channel @param {string[]} urls @param {Own.SocketClass} Socket */
-  constructor(channel, urls, Socket) {
+  /** @param {Own.Channel} channel @param {string[]} urls @param {Own.Options} options */
+  constructor(channel, urls, { WebSocket, mayProbe }) {
     this.#channel = channel;
-    this.#Socket = Socket;
+    this.#Socket = WebSocket;
+    this.#mayProbe = mayProbe;
     this.learn(urls.map((url) => ({ address: new URL(url, globalThis.location?.href).href })));
   }
 
@@ -47,6 +60,7 @@ export class Search {
     const began = Date.now();
     for (let pause = PAUSE_MS_MIN; this.#channel.needsNode; pause = Math.min(2 * pause, PAUSE_MS_MAX)) {
       const failures = (this.failures = await this.#round());
+      if (!this.#channel.id && failures.length > 0 && failures.every(({ code }) => code === 0)) this.#probe();
       // A restored cluster may lack some of the old addresses, which must not hold up a renewal for ever.
       const isOverdue = this.#channel.mayRenew && Date.now() - began > this.#channel.reconnectMs;
       const answers = isOverdue ? failures.filter(({ code }) => code !== 0) : failures;
@@ -59,6 +73,14 @@ export class Search {
       if (this.#channel.needsNode) await sleep(Math.max(least, (pause * (1 + Math.random())) / 2));
     }
     this.#isRunning = false;
+  }
+
+  /** Ends the first search early if every address lacks the TLS that its port needs. */
+  async #probe() {
+    if (!this.#mayProbe || !this.urls.every(isPlain)) return;
+    this.#mayProbe = false;
+    if (!(await Promise.all(this.urls.map(needsTls))).every(Boolean) || this.#channel.id) return;
+    this.#channel.refuse(new QuorateError(0, `${this.urls[0]}: this port uses TLS; use https:// in the address`, 'TlsRequired'));
   }
 
   /** Tries each address once; gives the failures if no node serves the session. @returns {Promise<Own.Failure[]>} */
@@ -90,8 +112,6 @@ export class Search {
   /** @param {{ address: string }[]} nodes */
   learn(nodes) {
     // Credentials go over connections without encryption only if the application has given such an address.
-    /** @param {string} url */
-    const isPlain = (url) => /^(http|ws):/.test(url);
     const mayBePlain = !this.urls.length || this.urls.some(isPlain);
     for (const { address } of nodes) {
       const url = address.replace(/\/?$/, '/');

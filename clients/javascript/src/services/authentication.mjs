@@ -1,7 +1,8 @@
 // Authentication handlers: the program decides whether other clients may connect.
 
 import { REPEAT_MS, WAIT_MS } from '../connection/reads.mjs';
-import { reasonOf, throwLater } from '../errors.mjs';
+import { Rejection, reasonOf, throwLater } from '../errors.mjs';
+import { vetted } from '../options.mjs';
 import { sleep } from '../time.mjs';
 
 /** @param {Api.Verdict} verdict */
@@ -11,7 +12,7 @@ function verdictOf(verdict) {
   const { allow, deny } = Object(verdict);
   // Whatever is not clearly an allowance denies.
   if (deny !== undefined || !allow || typeof allow !== 'object') return { deny: reasonOf(deny ?? 'no valid verdict') };
-  const { principal, roles, properties, validFor } = allow;
+  const { principal, roles, properties, validFor } = vetted('allow', allow);
   const lifetime = validFor === undefined ? undefined : Math.min(Math.max(Math.floor(validFor) || 0, 0), 2 ** 48);
   const allowance = { roles, properties, valid_ms: lifetime };
   return principal === undefined ? { allow: allowance } : { allow_as: { principal, allowance } };
@@ -31,7 +32,8 @@ export class Authenticator {
    * @param {Own.Channel} channel @param {Own.Locks} locks @param {string} name
    * @param {Api.Decide} decide @param {(error: unknown) => void} [failed]
    */
-  constructor(channel, locks, name, decide, failed = throwLater) {
+  constructor(channel, locks, name, decide, failed) {
+    if (typeof decide !== 'function') throw new TypeError(`the authentication handler ${name} must be a function`);
     this.#channel = channel;
     this.#locks = locks;
     this.#name = name;
@@ -45,8 +47,11 @@ export class Authenticator {
       this.#stop.abort();
       await this.#lock?.release();
     };
-    try {
+    const begin = async () => {
       while (!(await this.#next(0)));
+    };
+    try {
+      await this.#channel.commands.limited(begin());
     } catch (error) {
       close().catch(() => {});
       throw error;
@@ -63,7 +68,7 @@ export class Authenticator {
     serve().catch((error) => {
       const isEnded = this.#stop.signal.aborted || !this.#channel.isOpen;
       close().catch(() => {});
-      if (!isEnded) this.#failed(error);
+      if (!isEnded) (this.#failed ?? throwLater)(error);
     });
     return { close };
   }
@@ -93,8 +98,11 @@ export class Authenticator {
       await send(verdictOf(await this.#decide({ principal, password, token, properties, address })));
     } catch (error) {
       // Without a verdict, a later handler could accept the client.
-      send({ deny: 'the handler has failed' }).catch(() => {});
-      if (this.#channel.isOpen && !this.#stop.signal.aborted && Object(error).code !== 506) this.#failed(error);
+      const isDeliberate = error instanceof Rejection;
+      send({ deny: isDeliberate ? reasonOf(error) : 'the handler has failed' }).catch(() => {});
+      if (isDeliberate || !this.#channel.isOpen || this.#stop.signal.aborted || Object(error).code === 506) return;
+      if (this.#failed) this.#failed(error);
+      else console.error(`quorate: the authentication handler ${this.#name} has failed:`, error);
     }
   }
 }

@@ -1,26 +1,15 @@
 // Calls of the node: passes requests and notifications of missing topics to the program's handlers.
 
-import { QuorateError, reasonOf, throwLater } from '../errors.mjs';
+import { QuorateError, Rejection, about, reasonOf } from '../errors.mjs';
 import { VALUE_BYTES_MAX, checked, encode, typeOf, untyped } from '../values.mjs';
 
-/** Whether a node can read a value as this type. @type {Record<Api.TopicType, (value: any) => boolean>} */
-const FITS = {
-  json: (value) => JSON.stringify(value) !== undefined,
-  string: (value) => typeof value === 'string' && !/\p{Cs}/u.test(value),
-  int64: (value) => Number.isSafeInteger(value) || (typeof value === 'bigint' && BigInt.asIntN(64, value) === value),
-  double: (value) => typeof value === 'number',
-  binary: (value) => typeOf(value) === 'binary',
-};
-
-/** A node ends the session for a reply that it cannot read. @param {any} value @param {Api.TopicType} [type] */
-function replyOf(value, type = typeOf(value)) {
-  if (!FITS[type] || (value !== undefined && value !== null && !FITS[type](value))) {
-    throw new TypeError(`the handler's reply is not a value of the type ${type}`);
-  }
+/** A node ends the session for a reply that it cannot read. @param {string} path @param {any} value @param {Api.TopicType} [type] */
+function replyOf(path, value = null, type = typeOf(value)) {
+  const encoded = encode(type, value, path);
   if (new Blob([type === 'json' ? JSON.stringify(value) : value]).size > VALUE_BYTES_MAX) {
     throw new RangeError(`the handler's reply is over the limit of ${VALUE_BYTES_MAX} bytes`);
   }
-  return encode(type, value);
+  return encoded;
 }
 
 export class Handlers {
@@ -41,22 +30,22 @@ export class Handlers {
     const { commands } = this.#channel;
     const [receivers, path] = [this.#receivers[purpose], given.replace(/^\/|\/$/g, '')];
     this.#channel.checkOpen();
+    if (typeof receiver.receive !== 'function') throw new TypeError(`the handler of ${path} must be a function`);
     if (receivers.has(path)) throw new QuorateError(601, `the session already has a handler at ${path} (601)`);
     // The first call may arrive before the answer.
     receivers.set(path, receiver);
+    const forget = () => receivers.get(path) === receiver && receivers.delete(path);
+    const unregister = () => commands.giveUp({ unregister_handler: { purpose, path } }, () => !receivers.has(path));
     if (purpose !== 'session') {
-      const lost = () => receivers.get(path) === receiver && receivers.delete(path);
       const command = { register_handler: { purpose, path, properties: receiver.properties ?? [] } };
-      await commands.send(command, { timeout: Infinity, lost }).catch((error) => {
-        lost();
+      await about(path, commands.send(command, { lost: forget })).catch((error) => {
+        if (forget() && error.outcomeUnknown) unregister().catch(() => {});
         throw error;
       });
     }
     return {
       async close() {
-        if (receivers.get(path) !== receiver) return;
-        receivers.delete(path);
-        if (purpose !== 'session') await commands.giveUp({ unregister_handler: { purpose, path } }, () => !receivers.has(path));
+        if (forget() && purpose !== 'session') await commands.limited(unregister());
       },
     };
   }
@@ -69,7 +58,10 @@ export class Handlers {
       // Escapes can make a string six times as long.
       line = checked(JSON.stringify({ call, answer: answer ?? 'no_stream' }));
     } catch (error) {
-      line = JSON.stringify({ call, answer: { rejected: reasonOf(error) } });
+      // Other errors can hold secrets, such as the address and password of a database.
+      const isDeliberate = error instanceof Rejection;
+      if (!isDeliberate) console.error(`quorate: the handler of ${request?.path} has failed:`, error);
+      line = JSON.stringify({ call, answer: { rejected: isDeliberate ? reasonOf(error) : 'the handler has failed' } });
     }
     link.send(line);
   }
@@ -80,7 +72,7 @@ export class Handlers {
     if (!receiver) return undefined;
     const { type, value } = untyped(typed);
     if (receiver.type && receiver.type !== type) return { wrong_type: `${path} takes ${receiver.type} values, not ${type}` };
-    return { value: replyOf(await receiver.receive(value, { path, type, sender, properties }), receiver.replyType) };
+    return { value: replyOf(path, await receiver.receive(value, { path, type, sender, properties }), receiver.replyType) };
   }
 
   /** @param {string} path */
@@ -96,7 +88,8 @@ export class Handlers {
   #notify({ handler, selector, prefix, session, properties = {}, node }) {
     const receiver = this.#receivers.missing_topics.get(handler);
     if (!receiver) return undefined;
-    Promise.resolve({ selector, prefix, session, properties, node }).then(receiver.receive).catch(throwLater);
+    Promise.resolve({ selector, prefix, session, properties, node }).then(receiver.receive)
+      .catch((error) => console.error(`quorate: the handler of missing topics at ${handler} has failed:`, error));
     return 'received';
   }
 }

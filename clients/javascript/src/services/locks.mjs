@@ -10,8 +10,8 @@ export class Locks {
    * @type {Map<string, (() => void)[]>}
    */
   #turns = new Map();
-  /** @type {Set<Api.Lock>} */
-  #acquired = new Set();
+  /** @type {Map<Api.Lock, Api.LockScope>} */
+  #acquired = new Map();
   #channel;
 
   /** @param {Own.Channel} channel */
@@ -22,11 +22,10 @@ export class Locks {
     });
   }
 
-  /** Reports the locks of a session that has ended, and lets callers acquire them in the next one. */
-  lose() {
-    const lost = [...this.#acquired];
-    this.#acquired.clear();
-    for (const lock of lost) {
+  /** Reports the locks that have ended with the session or the connection, and lets callers acquire them again. @param {Api.LockScope} ended */
+  lose(ended) {
+    for (const [lock, scope] of [...this.#acquired]) {
+      if ((ended === 'connection' && scope === 'session') || !this.#acquired.delete(lock)) continue;
       this.#passTurn(lock.name);
       // An authentication handler acquires its lock again by itself.
       if (!lock.name.startsWith('authenticator:')) this.#channel.subscriptions.emit({ type: 'lockLost', lock });
@@ -48,7 +47,7 @@ export class Locks {
     let sequence;
     // A place in the queue with the scope `connection` is lost with the connection.
     while (!sequence) sequence = await this.#ask(name, scope, true, signal);
-    return this.#held(name, sequence);
+    return this.#held(name, sequence, scope);
   }
 
   /** @type {Api.Session['tryLock']} */
@@ -58,7 +57,7 @@ export class Locks {
     if (this.#turns.has(name)) return undefined;
     this.#takeTurn(name);
     const sequence = await this.#ask(name, scope, false);
-    if (sequence) return this.#held(name, sequence);
+    if (sequence) return this.#held(name, sequence, scope);
     this.#passTurn(name);
     return undefined;
   }
@@ -90,7 +89,8 @@ export class Locks {
       let sequence = reply?.lock?.sequence;
       // With the scope `connection`, the answer may be about an earlier connection.
       for (let waits = sequence ? scope === 'connection' : wait; waits; waits &&= !sequence) {
-        ({ sequence, waits } = await reads.persist({ lock: { name, wait_ms: wait ? WAIT_MS : 0 } }, signal));
+        const query = { lock: { name, wait_ms: wait ? WAIT_MS : 0 } };
+        ({ sequence, waits } = await (wait ? reads.persist(query, signal) : reads.read(query)));
       }
       // The session may have ended right after its answer.
       return this.#channel.isRenewing ? undefined : sequence;
@@ -105,8 +105,8 @@ export class Locks {
     return this.#channel.commands.giveUp({ release_lock: { name } }).finally(() => this.#passTurn(name));
   }
 
-  /** @param {string} name @param {Position} sequence @returns {Api.Lock} */
-  #held(name, sequence) {
+  /** @param {string} name @param {Position} sequence @param {Api.LockScope} scope @returns {Api.Lock} */
+  #held(name, sequence, scope) {
     const [entry, offset] = sequence.split('.').map(BigInt);
     /** @type {Api.Lock} */
     const lock = {
@@ -117,9 +117,9 @@ export class Locks {
         if (!this.#acquired.has(lock) || !this.#channel.isOpen) return false;
         return (await this.#channel.reads.read({ lock: { name, wait_ms: 0 } })).sequence === sequence;
       },
-      release: async () => this.#acquired.delete(lock) && this.#release(name),
+      release: async () => this.#acquired.delete(lock) && this.#channel.commands.limited(this.#release(name)),
     };
-    this.#acquired.add(lock);
+    this.#acquired.set(lock, scope);
     return lock;
   }
 }

@@ -3,9 +3,19 @@
 import { higher, indexOf, lower, rank } from '../positions.mjs';
 import { decode } from '../values.mjs';
 import { applyDelta } from './deltas.mjs';
+import { Groups } from './routes.mjs';
 
 /** From this request number on, `initial` ends changes by others. */
 const BY_OTHERS = 2n ** 62n;
+
+/**
+ * Whether the node could skip this stored value for a newer one. A part of a transaction over several topics must arrive.
+ * @param {Api.Properties} properties @param {Wire.Value} line @param {Position} position
+ */
+function isSkippable({ CONFLATION = 'conflate', TIME_SERIES }, { single, last }, position) {
+  const isAlone = single || (last && !Number(position.split('.')[2]));
+  return Boolean(isAlone) && TIME_SERIES !== 'true' && ['conflate', 'always'].includes(CONFLATION);
+}
 
 /** Which topics the session is subscribed to, and which events have arrived. */
 export class Deliveries {
@@ -15,6 +25,8 @@ export class Deliveries {
   newest;
   /** @type {Map<string, Own.Topic>} */
   topics = new Map();
+  /** @type {Groups<string, Own.Topic>} */
+  #byPath = new Groups();
   /** Every event up to here has arrived. @type {Position | undefined} */
   #complete;
   /** Where the first event stream began. @type {Position | undefined} */
@@ -79,19 +91,20 @@ export class Deliveries {
     this.newest = this.#complete = this.#first = this.#answered = undefined;
     this.#byOthers = 0;
     this.isResetting = false;
-    if (hadEvents) this.#emit({ type: 'reset', position: this.#now, reason: 'session_renewed' });
+    if (hadEvents) this.#emit({ type: 'reset', position: this.now, reason: 'session_renewed' });
     return () => {
       if (this.#restoring !== waiting) return;
       this.#restoring = undefined;
       if (!this.isResetting) this.#compare();
       for (const done of waiting) done();
-      if (this.#hasEvents) this.#emit({ type: 'initial', position: this.#now });
+      if (this.#hasEvents) this.#emit({ type: 'initial', position: this.now });
     };
   }
 
   #setTopicsAside() {
     for (const topic of this.topics.values()) this.#before.set(topic.path, topic);
     this.topics.clear();
+    this.#byPath = new Groups();
     this.#tooSlow.clear();
   }
 
@@ -113,7 +126,7 @@ export class Deliveries {
   /** For an answered change: calls back when its initial values have arrived. @param {number} request @param {() => void} done */
   whenDelivered(request, done) {
     const change = this.#changes.get(request);
-    if (change) change.done = done;
+    if (change) (change.done ??= []).push(done);
     else done();
   }
 
@@ -144,7 +157,7 @@ export class Deliveries {
   take(line) {
     const position = line.p;
     if (line.item) {
-      this.#introduce(line.item, this.#now, line);
+      this.#introduce(line.item, this.now, line);
     } else if (line.bulk_end) {
       for (const request of this.#announced.splice(0)) this.#delivered(request);
     } else if (line.events) {
@@ -166,7 +179,7 @@ export class Deliveries {
   }
 
   /** A renewed session has no position before its first event. */
-  get #now() {
+  get now() {
     return this.newest ?? '0.0';
   }
 
@@ -186,6 +199,7 @@ export class Deliveries {
       this.topics.delete(unsub.t);
       this.#tooSlow.delete(unsub.t);
       if (!topic) return;
+      this.#byPath.delete(topic.path, topic);
       if (unsub.reason === 'back_pressure') this.#tooSlow.add(unsub.t);
       this.#emit({ type: 'unsubscribed', path: topic.path, position, reason: unsub.reason }, topic);
     } else if (note) {
@@ -208,8 +222,9 @@ export class Deliveries {
     /** @type {Own.Topic} */
     const topic = { path, introduction, handlers: new Set() };
     this.topics.set(id, topic);
+    this.#byPath.add(path, topic);
     this.#tooSlow.delete(id);
-    this.#emit(introduction, topic);
+    this.#emit(introduction, topic, { isCurrent: Boolean(item) });
     if (item?.v === undefined) return;
     this.#value(topic, item.version, item, true);
     // One command can set a topic more than once; an initial value is the last one.
@@ -217,15 +232,23 @@ export class Deliveries {
   }
 
   /** @param {Own.Topic} topic @param {Position} position @param {Wire.Value} line @param {boolean} initial */
-  #value(topic, position, { v, bytes, h: headers, transient = false }, initial) {
+  #value(topic, position, line, initial) {
+    const { v, bytes, h: headers, transient = false } = line;
     const { path, topicType, properties } = topic.introduction;
     const [value, version] = [decode(topicType, v), indexOf(position)];
     /** @type {Own.Topic['newest']} */
     const event = { type: 'value', path, value, version, position, initial, transient, headers };
     topic.until = position;
     if (!transient) topic.base = bytes && { version, bytes };
-    if (!transient && properties.DONT_RETAIN_VALUE !== 'true') topic.newest = event;
-    this.#emit(event, topic);
+    const isStored = !transient && properties.DONT_RETAIN_VALUE !== 'true';
+    if (isStored) topic.newest = event;
+    this.#emit(event, topic, {
+      // A delta is shorter than its value.
+      bytes: Math.max(line.length, bytes?.length ?? 0),
+      isCurrent: initial,
+      storedIn: isStored ? topic : undefined,
+      isSkippable: isStored && !initial && isSkippable(properties, line, position),
+    });
   }
 
   /** @param {Position} position @param {Wire.Reset} reset */
@@ -253,28 +276,34 @@ export class Deliveries {
       change.isDelivered = true;
       isAwaited ||= !change.isQuiet;
       if (change.index) this.#changes.delete(number);
-      change.done?.();
+      for (const done of change.done?.splice(0) ?? []) done();
     }
     if (this.#restoring) return;
     if (!this.isResetting) this.#compare();
-    if (isAwaited) this.#emit({ type: 'initial', position: this.#now });
+    if (isAwaited) this.#emit({ type: 'initial', position: this.now });
   }
 
   /** Informs handlers of topics, or their values, that were there before a reset only. */
   #compare() {
+    if (this.#before.size === 0) return;
     for (const { path, newest } of this.topics.values()) {
       if (newest || !this.#before.get(path)?.newest) this.#before.delete(path);
     }
     for (const { path, handlers } of this.#before.values()) {
-      for (const handler of handlers) handler({ type: 'unsubscribed', path, position: this.#now, reason: 'reset' });
+      for (const handler of handlers) handler({ type: 'unsubscribed', path, position: this.now, reason: 'reset' });
     }
     this.#before.clear();
   }
 
-  /** @param {Own.Handler} handler */
-  forget(handler) {
-    for (const topics of [this.topics, this.#before]) {
-      for (const topic of topics.values()) topic.handlers.delete(handler);
+  /** The topics that a selector may match. Paths are looked up. @param {Own.Member[]} members */
+  candidates(members) {
+    return members.every(({ isPath }) => isPath) ? members.flatMap(({ root }) => this.#byPath.get(root)) : this.topics.values();
+  }
+
+  /** @param {Own.Route} route */
+  forget({ members, handler }) {
+    for (const topics of [this.candidates(members), this.#before.values()]) {
+      for (const topic of topics) topic.handlers.delete(handler);
     }
   }
 }

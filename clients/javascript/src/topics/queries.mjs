@@ -1,9 +1,11 @@
 // Reads topics and their history, page by page.
 
 import { decode } from '../values.mjs';
+import { withoutWildcards } from './selectors.mjs';
 
 /** @type {(reads: Own.Reads, ...given: Own.Given<'fetch'>) => Own.Result<'fetch'>} */
 export async function fetchTopics(reads, selector, { values = true, limit = Infinity, after, ...options } = {}) {
+  withoutWildcards(selector);
   /** @type {Wire.Rows['rows']} */
   const topics = [];
   for (let from = after; ; from = topics.at(-1)?.path) {

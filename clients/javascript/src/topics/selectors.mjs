@@ -1,42 +1,64 @@
 // Which paths a selector matches.
 
 import { QuorateError } from '../errors.mjs';
+import { patternOf } from './patterns.mjs';
 
-/** @type {(selector: string) => Own.Selects} */
-export function matcher(selector) {
-  if (selector.startsWith('#')) {
-    // Of a run of slashes the last four separate.
-    const members = selector.split(/\/{4}(?!\/)/).map((member) => matcher(member.replace(/^#+/, '')));
-    return (path) => members.some((selects) => selects(path));
-  }
-  // Nothing, one or two slashes at the end: the matching path, what is below, or both.
-  const [, kind, text, { length: reach }] = /** @type {string[]} */ (/^([?*]?)(.*?)(\/{0,2})$/s.exec(selector));
-  if (kind === '*') {
-    const whole = expression(text, ['', '/.+', '(/.+)?'][reach]);
-    return (path) => whole.test(path);
-  }
-  if (kind === '?') {
-    const parts = text.split('/').map((part) => expression(part, ''));
-    return (path) => {
-      const names = path.split('/');
-      const depth = names.length - parts.length;
-      return [depth === 0, depth > 0, depth >= 0][reach] && parts.every((part, at) => part.test(names[at]));
-    };
-  }
-  const own = selector.replace(/^>?\/?|\/$/g, '');
-  return (path) => path === own;
+const WILDCARDS = ['+', '*', '#'];
+/** A segment that matches only its own text. */
+const LITERAL_SEGMENT = /^(?:[^\\^$.*+?()[\]{}|]|\\[^a-zA-Z\d])*$/;
+
+/** @param {string} text */
+const quoted = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
+
+/** The paths above a path. @param {string} path */
+export const ancestorsOf = (path) => [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index));
+
+/** Refuses the wildcards of MQTT and of shells. They make a legal path, which would select nothing. @param {string} selector */
+export function withoutWildcards(selector) {
+  if (typeof selector !== 'string') throw new TypeError(`a selector must be a string, not ${typeof selector}`);
+  const levels = selector.split('/');
+  const hasKind = /^[>?*#]./s.test(selector);
+  if (hasKind || !levels.some((level) => WILDCARDS.includes(level))) return selector;
+  const reach = levels.at(-1) === '#' ? '//' : '';
+  if (reach && levels.length > 1) levels.pop();
+  const meant = `?${levels.map((level) => (WILDCARDS.includes(level) ? '.*' : quoted(level) || '%')).join('/')}${reach}`;
+  throw new QuorateError(309, `selectors do not have the wildcards of ${selector}; write '${meant}', or '>${selector}' for the topic with this path`);
 }
 
-/** @param {string} text @param {string} end */
-function expression(text, end) {
-  const quoted = text.replace(/\\Q(.*?)(?:\\E|$)/gs, (_, plain) => plain.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'));
-  // JavaScript allows a backslash before fewer characters.
-  const escaped = quoted.replace(/\\([^\w^$\\.*+?()[\]{}|/])/g, (_, letter) => (letter === '-' ? '\\x2d' : letter));
-  try {
-    return new RegExp(`^(?:${escaped})${end}$`, 'su');
-  } catch (error) {
-    throw new QuorateError(309, /** @type {Error} */ (error).message);
+/** The members of a selector set, or the selector itself. @param {string} selector @returns {Own.Member[]} */
+export function membersOf(selector) {
+  // Of a run of slashes the last four separate.
+  const texts = selector.startsWith('#') ? selector.split(/\/{4}(?!\/)/) : [selector];
+  return texts.map((text) => memberOf(text.replace(/^#+/, '')));
+}
+
+/** @param {string} selector @returns {Own.Member} */
+function memberOf(selector) {
+  // Nothing, one or two slashes at the end: the matching path, what is below, or both.
+  const [, kind, text, { length: reach }] = /** @type {string[]} */ (/^([?*]?)(.*?)(\/{0,2})$/s.exec(selector));
+  if (kind === '?') return splitMemberOf(text.split('/'), reach);
+  if (kind === '*') {
+    const whole = patternOf(text);
+    // A quantifier could make the slash before it optional.
+    const root = text.includes('|') ? '' : (/^[\w/-]*(?=\/[\w.[])/.exec(text)?.[0] ?? '');
+    return { root, selects: (path) => (reach !== 1 && whole.test(path)) || (reach > 0 && ancestorsOf(path).some((above) => whole.test(above))) };
   }
+  const root = selector.replace(/^>?\/?|\/$/g, '');
+  return { root, isPath: true, selects: (path) => path === root };
+}
+
+/** @param {string[]} segments @param {number} reach @returns {Own.Member} */
+function splitMemberOf(segments, reach) {
+  const parts = segments.map((segment) => (LITERAL_SEGMENT.test(segment) ? segment.replace(/\\(.)/gs, '$1') : patternOf(segment)));
+  const end = parts.findIndex((part) => typeof part !== 'string');
+  /** @param {string} path */
+  const selects = (path) => {
+    const names = path.split('/');
+    const depth = names.length - parts.length;
+    if (![depth === 0, depth > 0, depth >= 0][reach]) return false;
+    return parts.every((part, at) => (typeof part === 'string' ? part === names[at] : part.test(names[at])));
+  };
+  return { root: (end < 0 ? parts : parts.slice(0, end)).join('/'), isPath: end < 0 && reach === 0, selects };
 }
 
 /** False only if no path can match both selectors. @param {string} left @param {string} right */
@@ -54,5 +76,5 @@ function literalPrefix(selector) {
 
 /** @type {Api.Below} */
 export function below(path) {
-  return `?${path.replace(/^\/|\/$/g, '').replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')}/`;
+  return `?${quoted(path.replace(/^\/|\/$/g, ''))}/`;
 }

@@ -1,19 +1,23 @@
 // Passes events to the program's callbacks and loops, and reports to the node how far they have come.
 
-import { throwLater } from '../errors.mjs';
-import { lower } from '../positions.mjs';
+import { about, throwLater } from '../errors.mjs';
+import { Backlog } from './backlog.mjs';
 import { Deliveries } from './deliveries.mjs';
-import { matcher } from './selectors.mjs';
+import { Loop } from './loop.mjs';
+import { Routes } from './routes.mjs';
+import { membersOf, withoutWildcards } from './selectors.mjs';
 
 const SEEN_MS = 100;
 const SEEN_BYTES = 256 * 1024;
+/** What a queued event costs besides its value. */
+const EVENT_BYTES = 100;
+export const SELECTION_REMEDIES = { 208: 'a session can have 1,024 subscriptions, so use a wider selector, a selector set or a second client' };
 
 export class Subscriptions {
-  deliveries = new Deliveries((event, topic) => this.#dispatch(event, topic));
-  /** @type {Set<Own.Loop>} */
-  #loops = new Set();
-  /** @type {Map<Own.Handler, Own.Selects>} */
-  #handlers = new Map();
+  deliveries = new Deliveries((event, topic, cost) => this.#dispatch(event, topic, cost));
+  #backlog;
+  #isProceeding = false;
+  #routes = new Routes();
   /** Up to here the node knows the events to be handled; and bytes of events since. @type {Position | undefined} */
   #seen;
   #unseen = 0;
@@ -23,22 +27,47 @@ export class Subscriptions {
   #waiting = [];
   #scopes = 0;
   #channel;
-  #target;
+  #notify;
 
-  /** @param {Own.Channel} channel @param {EventTarget} target */
-  constructor(channel, target) {
+  /** @param {Own.Channel} channel @param {Own.Notify} notify */
+  constructor(channel, notify) {
     this.#channel = channel;
-    this.#target = target;
+    this.#notify = notify;
+    this.#backlog = new Backlog(channel);
   }
 
   /** @param {Wire.Event} line @param {Own.Connection} link */
   take(line, link) {
-    this.#unseen += link.bytes;
-    link.bytes = 0;
+    if (link.held.size > 0 || this.#backlog.isFull) link.held.add(line);
+    else this.#process(line, link);
+  }
+
+  /** Processes the events that were held back, as far as the loops have room. */
+  proceed() {
+    const link = this.#channel.serving;
+    // A callback that reads a loop gets here in the middle of an event.
+    if (!link || this.#isProceeding) return;
+    this.#isProceeding = true;
+    try {
+      for (const line of link.held) {
+        if (this.#backlog.isFull || this.#channel.serving !== link) break;
+        link.held.delete(line);
+        this.#process(line, link);
+      }
+    } finally {
+      this.#isProceeding = false;
+    }
+  }
+
+  /** @param {Wire.Event} line @param {Own.Connection} link */
+  #process(line, link) {
+    this.#unseen += line.length;
+    if (!this.deliveries.expand(line)) return this.#channel.loseDeltas(link);
     this.#settle(line);
     this.deliveries.take(line);
     this.#settle();
-    this.#report();
+    this.#backlog.watch();
+    return this.#report();
   }
 
   /** A new connection serves the session. */
@@ -65,8 +94,8 @@ export class Subscriptions {
 
   /** Ends batches and calls back, unless that would split a command. @param {Wire.Event} [next] */
   #settle(next) {
-    for (const loop of this.#loops) {
-      if (loop.open?.length && this.deliveries.isConsistent(next)) this.#offer(loop, loop.open.splice(0));
+    for (const loop of this.#backlog.loops) {
+      if (loop.hasOpenBatch && this.deliveries.isConsistent(next)) loop.endBatch();
     }
     if (this.#waiting.length === 0 || !this.deliveries.isConsistent(next)) return;
     for (const callback of this.#waiting.splice(0)) {
@@ -78,59 +107,31 @@ export class Subscriptions {
     }
   }
 
-  /** Yields events, or batches of them if there is an array to collect them in. @param {Api.Event[]} [open] */
-  loop(open) {
-    /** @type {Own.Loop} */
-    const loop = { events: [], open, left: 0, wake() {} };
-    for (const topic of this.deliveries.topics.values()) {
-      this.#queue(loop, topic.introduction);
-      if (topic.newest) this.#queue(loop, { ...topic.newest, initial: true });
+  /** Yields events, or batches of them. @param {boolean} hasBatches */
+  loop(hasBatches) {
+    const loop = new Loop(hasBatches);
+    for (const { introduction, newest } of this.deliveries.topics.values()) {
+      loop.add({ event: introduction, bytes: 0 });
+      if (newest) loop.add({ event: { ...newest, initial: true }, bytes: 0 });
     }
-    this.#loops.add(loop);
+    this.#backlog.loops.add(loop);
     queueMicrotask(() => this.#settle());
-    const events = this.#deliver(loop);
-    // Only what has begun notices its end.
+    const ended = () => {
+      this.#backlog.loops.delete(loop);
+      queueMicrotask(() => this.proceed());
+    };
+    const events = loop.read({ isOver: () => Boolean(this.#channel.over), taken: () => this.proceed(), ended });
     events.next();
     return events;
   }
 
-  /** @param {Own.Loop} loop */
-  async *#deliver(loop) {
-    try {
-      yield;
-      while (loop.left > 0 || !this.#channel.over) {
-        for (const [event, position] of loop.events.splice(0)) {
-          loop.taken = position;
-          loop.left -= 1;
-          this.#report();
-          yield event;
-        }
-        if (loop.left === 0 && !this.#channel.over) await new Promise((resolve) => (loop.wake = resolve));
-      }
-    } finally {
-      this.#loops.delete(loop);
-      this.#report();
-    }
-  }
-
-  /** @param {Own.Loop} loop @param {Api.Event} event */
-  #queue(loop, event) {
-    if (!loop.open) this.#offer(loop, event);
-    // The rest of an open batch will never arrive.
-    else if (event.type === 'closed') this.#offer(loop, [event]);
-    else loop.open.push(event);
-  }
-
-  /** @param {Own.Loop} loop @param {Api.Event | Api.Event[]} item */
-  #offer(loop, item) {
-    loop.events.push([item, this.deliveries.newest]);
-    loop.left += 1;
-    loop.wake();
-  }
-
   /** @type {Api.Session['on']} */
   on(selector, receive, failed = throwLater, loaded) {
-    const selects = matcher(selector);
+    const members = membersOf(withoutWildcards(selector));
+    if ([receive, failed, loaded ?? failed].some((callback) => typeof callback !== 'function')) {
+      throw new TypeError(`on() takes only functions after the selector ${selector}`);
+    }
+    let isActive = true;
     /** @type {Own.Handler} */
     const handler = (event) => {
       try {
@@ -139,31 +140,34 @@ export class Subscriptions {
         throwLater(error);
       }
     };
-    this.#handlers.set(handler, selects);
+    const route = { number: (this.#scopes += 1), members, handler };
+    this.#routes.add(route);
     // The node does not send these values again. Later, as a handler of the same topic may be the caller.
     queueMicrotask(() => {
-      for (const { path, newest, handlers } of this.deliveries.topics.values()) {
-        if (!this.#handlers.has(handler) || handlers.has(handler) || !selects(path)) continue;
+      for (const { path, newest, handlers } of this.deliveries.candidates(members)) {
+        if (!isActive || handlers.has(handler) || !members.some(({ selects }) => selects(path))) continue;
         handlers.add(handler);
         if (newest) handler({ ...newest, initial: true });
       }
     });
-    const scope = `on-${(this.#scopes += 1)}`;
+    const scope = `on-${route.number}`;
     const { commands } = this.#channel;
     /** @param {Api.Error} error */
-    const lost = (error) => this.#handlers.has(handler) && failed !== throwLater && failed(error);
+    const lost = (error) => isActive && failed !== throwLater && failed(error);
     const select = async () => {
       const entry = commands.prepare({ select: { scope, selector, select: true } }, { timeout: Infinity, lost });
       commands.enqueue(entry);
-      await entry.answer;
+      await about(selector, entry.answer, SELECTION_REMEDIES);
       if (!loaded) return;
-      const load = () => this.#handlers.has(handler) && loaded();
+      const load = () => isActive && loaded();
       this.deliveries.whenDelivered(entry.number, () => this.whenConsistent(load));
     };
     select().catch((error) => this.#channel.over || failed(error));
     return () => {
-      if (!this.#handlers.delete(handler)) return;
-      this.deliveries.forget(handler);
+      if (!isActive) return;
+      isActive = false;
+      this.#routes.delete(route);
+      this.deliveries.forget(route);
       commands.send({ select: { scope, selector: '?.*//', select: false } }, { timeout: Infinity }).catch(() => {});
     };
   }
@@ -176,13 +180,13 @@ export class Subscriptions {
   }
 
   /** @type {Own.Emit} */
-  #dispatch(event, topic) {
-    for (const loop of this.#loops) this.#queue(loop, event);
+  #dispatch(event, topic, cost) {
+    const { loops } = this.#backlog;
+    for (const loop of loops) loop.add({ ...cost, event, bytes: cost?.isCurrent ? 0 : EVENT_BYTES + (cost?.bytes ?? 0) });
     if (!topic) {
-      const { type, ...facts } = event;
-      this.#target.dispatchEvent(Object.assign(new Event(type), facts));
+      this.#notify(event, loops.size > 0);
     } else if (event.type === 'subscribed') {
-      for (const [handler, selects] of this.#handlers) if (selects(event.path)) topic.handlers.add(handler);
+      topic.handlers = new Set(this.#routes.handlersOf(event.path));
     } else {
       for (const handler of topic.handlers) handler(/** @type {Api.TopicEvent} */ (event));
     }
@@ -193,12 +197,11 @@ export class Subscriptions {
     else this.#seenTimer ??= setTimeout(() => this.sendSeen(), SEEN_MS);
   }
 
-  /** The node waits for this after many bytes, and so for a loop that is not read. */
+  /** The node waits for this after many bytes, and so for events that are held back. */
   sendSeen() {
     clearTimeout(this.#seenTimer);
     this.#seenTimer = undefined;
-    const behind = [...this.#loops].filter((loop) => loop.left > 0);
-    const seen = behind.reduce((position, loop) => lower(position, loop.taken), this.deliveries.newest);
+    const seen = this.deliveries.newest;
     // Many events may have one position.
     const link = this.#channel.serving;
     if (!link || !seen || (seen === this.#seen && !this.#unseen)) return;

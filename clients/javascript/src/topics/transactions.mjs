@@ -30,11 +30,13 @@ function stepOf(step, at) {
   for (const field in step) if (!fields.includes(field)) throw invalid(`${kind} has no field ${field}`);
   if ('lock' in step && !step.lock) throw invalid('the lock was not acquired');
   if (![true, undefined].includes(step.ifMissing)) throw invalid('ifMissing can only be true; to require an existing topic, use ifVersion or create: false');
-  const constraint = constraintOf(step, type);
+  const constraint = constraintOf(step, { path, type });
   if (kind === 'check' && constraint.length === 0) throw invalid('check needs a condition');
   if (kind === 'check' || kind === 'remove') return { path, constraint, action: kind };
   if (value === undefined) throw invalid(`${kind} needs a value`);
-  if (kind === 'publish') return { path, constraint, action: { publish: { value: encode(type, value), headers: step.headers } } };
-  const specification = create ? { type, properties } : undefined;
-  return { path, constraint, action: { set: { specification, value: encode(type, value) } } };
+  if (kind === 'publish') return { path, constraint, action: { publish: { value: encode(type, value, path), headers: step.headers } } };
+  if (typeof create !== 'boolean') throw invalid('create must be true or false');
+  // Unlike `set`, a step requires an existing topic to have the properties that it names.
+  const creation = create && (properties ? { specification: { type, properties } } : { add: {} });
+  return { path, constraint, action: { set: { ...creation, value: encode(type, value, path) } } };
 }

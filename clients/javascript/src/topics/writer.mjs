@@ -1,17 +1,16 @@
-// Adds, sets and removes topics, and sends messages and the events of time series.
+// Adds, sets and removes topics, and sends messages, wills and the events of time series.
 
+import { about } from '../errors.mjs';
 import { encode, typeOf } from '../values.mjs';
 import { constraintOf } from './conditions.mjs';
+import { withoutWildcards } from './selectors.mjs';
 import { transactionOf } from './transactions.mjs';
 
-const KNOWN_PATHS_MAX = 10_000;
-
-/** @param {Wire.Command} command @param {Api.WriteOptions} options */
-const keyed = (command, { idempotencyKey: key }) => (key === undefined ? command : { once: { command, key } });
+/** Longer than a failover, which must not publish the wills of clients that still run. */
+const WILL_DELAY_MS = 10_000;
+const ADD_FIRST = 'add the topic first';
 
 export class Writer {
-  /** Paths that were set, each with its topic's specification as JSON, or empty. @type {Map<string, string>} */
-  #known = new Map();
   #commands;
 
   /** @param {Own.Channel} channel */
@@ -19,120 +18,81 @@ export class Writer {
     this.#commands = commands;
   }
 
-  /** A removal or the end of the session makes what is known of topics invalid. */
-  forget() {
-    this.#known.clear();
-  }
-
-  /** @param {Wire.Command} command @param {{ timeout?: number }} options */
-  async command(command, { timeout } = {}) {
-    if (command.remove_topics) this.forget();
-    return this.#commands.send(command, { timeout });
+  /** @param {Wire.Command} command @param {Api.WriteOptions} options */
+  command(command, { timeout, idempotencyKey: key } = {}) {
+    return this.#commands.send(key === undefined ? command : { once: { command, key } }, { timeout });
   }
 
   /** @type {Api.Session['set']} */
   async set(path, value, options = {}) {
-    const { ifVersion, ...unversioned } = options;
-    const { type = typeOf(value), ifMissing, properties = {}, timeout } = options;
-    const { create = ifVersion === undefined && !('ifValue' in options) } = options;
-    const constraint = constraintOf(ifVersion === undefined ? unversioned : options, type);
-    const specification = { type, properties };
-    const update = { value: encode(type, value), path, constraint };
-    const plain = keyed({ set_topic: update }, options);
-    const complete = keyed({ set_topic: { ...update, specification } }, options);
-    // An addition ahead would take effect even if the update is refused or is a repeat.
-    const isGuarded = options.lock || options.condition || 'ifValue' in options || options.idempotencyKey !== undefined;
-    const adds = create && !ifMissing;
-    const wanted = JSON.stringify(specification);
-    /** @param {string} found */
-    const note = (found) => this.#known.has(path) && this.#known.set(path, found);
-    // One command adds a removed topic again; a topic with other properties refuses it.
-    const fits = adds && (options.condition || this.#known.get(path) === wanted);
-    /** @param {number} code */
-    const instead = (code) => {
-      if (!fits) return adds && code === 301 && complete;
-      if (code !== 302 && code !== 401) return false;
-      note('');
-      return plain;
-    };
-    // Only the answer says whether a guarded update needs its other form, and later commands wait for it.
-    const next = isGuarded && adds && (options.condition || !this.#known.has(path)) ? () => undefined : undefined;
-    const entry = this.#commands.prepare(ifMissing || fits ? complete : plain, { instead, next, timeout });
-    entry.isFirst = adds && !this.#known.has(path);
-    let adding;
-    if (entry.isFirst && !isGuarded && this.#commands.mayAdd !== false) {
-      // Later commands wait for the first addition: a node slows down a session after many refusals.
-      const next = this.#commands.mayAdd === undefined ? () => undefined : undefined;
-      const ahead = this.#commands.prepare({ add_topic: { path, specification } }, { next, isAhead: true, timeout });
-      adding = ahead.answer.catch(() => {});
-      adding.then((added) => added && note(wanted));
-      this.#commands.enqueue(ahead);
-    }
-    if (entry.isFirst) {
-      if (this.#known.size >= KNOWN_PATHS_MAX) this.#known.clear();
-      this.#known.set(path, '');
-    }
-    this.#commands.enqueue(entry);
-    const { index, unchanged, reply } = await entry.answer.catch((error) => {
-      // The addition may have been withdrawn too.
-      if (error.code === 506) this.#known.delete(path);
-      throw error;
-    });
-    const created = [await adding, { reply }].some((answer) => answer?.reply?.topic?.created);
-    if (created) note(wanted);
-    return { version: unchanged ? undefined : index, created };
+    const { type = typeOf(value), ifMissing, properties } = options;
+    const { create = !('ifVersion' in options || 'ifValue' in options) } = options;
+    const constraint = constraintOf(options, { path, type });
+    const command = { set_topic: { value: encode(type, value, path), path, constraint, add: create || ifMissing ? { properties } : undefined } };
+    const { index, unchanged, reply } = await about(path, this.command(command, options), { 301: `${ADD_FIRST}, or pass create: true` });
+    return { version: unchanged ? undefined : index, created: reply?.topic?.created ?? false };
+  }
+
+  /** @type {Api.Session['patch']} */
+  async patch(path, operations, options = {}) {
+    if (!Array.isArray(operations)) throw new TypeError(`${path}: a patch is an array of operations, such as [{ op: 'remove', path: '/a' }]`);
+    const constraint = constraintOf(options, { path, type: 'json' });
+    const command = { patch_topic: { path, patch: encode('json', operations, path).json, constraint } };
+    const { index, unchanged } = await about(path, this.command(command, options), { 301: 'set the topic first' });
+    return { version: unchanged ? undefined : index };
   }
 
   /** @type {Api.Session['publish']} */
   async publish(path, value, options = {}) {
     const { type = typeOf(value), headers } = options;
-    const { index } = await this.command(keyed({ publish: { value: encode(type, value), path, headers } }, options), options);
+    const { index } = await about(path, this.command({ publish: { value: encode(type, value, path), path, headers } }, options));
     return { position: index };
   }
 
   /** @type {Api.Session['append']} */
   async append(path, value, options = {}) {
     const { type = typeOf(value), time } = options;
-    return this.#writeEvent({ append_event: { value: encode(type, value), path, timestamp_ms: time?.valueOf() } }, options);
+    return this.#writeEvent(path, { append_event: { value: encode(type, value, path), path, timestamp_ms: time?.valueOf() } }, options);
   }
 
   /** @type {Api.Session['edit']} */
   async edit(path, id, value, options = {}) {
-    return this.#writeEvent({ edit_event: { value: encode(options.type ?? typeOf(value), value), path, original: id } }, options);
+    return this.#writeEvent(path, { edit_event: { value: encode(options.type ?? typeOf(value), value, path), path, original: id } }, options);
   }
 
-  /** @param {Wire.Command} command @param {Api.WriteOptions} options */
-  async #writeEvent(command, options) {
-    const { index, reply } = await this.command(keyed(command, options), options);
+  /** @param {string} path @param {Wire.Command} command @param {Api.WriteOptions} options */
+  async #writeEvent(path, command, options) {
+    const { index, reply } = await about(path, this.command(command, options), { 301: `${ADD_FIRST}, with the property TIME_SERIES` });
     const event = /** @type {Wire.SeriesEvent} */ (reply?.event);
     return { sequence: event.sequence, time: new Date(event.timestamp_ms), version: index };
   }
 
   /** @type {Api.Session['transact']} */
-  async transact(steps, options = {}) {
-    const command = transactionOf(steps);
-    if (steps.some((step) => 'remove' in step)) this.#known.clear();
-    return { version: (await this.command(keyed(command, options), options)).index };
+  async transact(steps, options) {
+    return { version: (await this.command(transactionOf(steps), options)).index };
+  }
+
+  /** @type {Api.Session['setWill']} */
+  async setWill(path, value, { type = typeOf(value), delay = WILL_DELAY_MS, timeout } = {}) {
+    const will = { path, value: encode(type, value, path), delay_ms: Math.ceil(delay) };
+    await about(path, this.command({ set_will: { will } }, { timeout }), { 301: ADD_FIRST });
   }
 
   /** @type {Api.Session['add']} */
   async add(path, { type = 'json', properties = {}, timeout } = {}) {
-    const { reply } = await this.command({ add_topic: { path, specification: { type, properties } } }, { timeout });
+    const { reply } = await about(path, this.command({ add_topic: { path, specification: { type, properties } } }, { timeout }));
     return reply?.topic?.created ?? false;
   }
 
   /** @type {Api.Session['remove']} */
   async remove(selector, { timeout } = {}) {
-    this.#known.clear();
     let removed = 0;
     /** @param {Wire.Reply} [reply] */
     const next = (reply) => {
       removed += reply?.removed?.count ?? 0;
       return reply?.removed?.next && { remove_topics: { selector, from: reply.removed.next } };
     };
-    const entry = this.#commands.prepare({ remove_topics: { selector } }, { next, timeout });
-    this.#commands.enqueue(entry);
-    await entry.answer;
+    await this.#commands.send({ remove_topics: { selector: withoutWildcards(selector) } }, { next, timeout });
     return removed;
   }
 }

@@ -14,7 +14,7 @@ async function ask<Answer>(method: string, path: string): Promise<Answer> {
 function Application({ nodes, user }: { nodes: string[]; user: string }) {
   const ticket = () => ask<string>('POST', `/ticket?user=${encodeURIComponent(user)}`);
   return (
-    <QuorateProvider url={nodes} ticket={ticket} renewSession timeout={60_000} silenceTimeout={10_000} reconnectTimeout={10_000}>
+    <QuorateProvider url={nodes} ticket={ticket} timeout={60_000} silenceTimeout={10_000} reconnectTimeout={10_000}>
       <Chat user={user} />
     </QuorateProvider>
   );

@@ -24,7 +24,7 @@ const ticketOf = async (user) => (await fetch(`http://127.0.0.1:${CHAT_PORT}/tic
 
 /** @param {string} user @param {(session: import('../../../../clients/javascript/quorate.mjs').Session) => Promise<unknown>} act */
 async function asProgram(user, act, ticket = () => ticketOf(user)) {
-  const session = await connect(`http://127.0.0.1:${nodes[0]}`, { ticket, timeout: 30_000 });
+  const session = await connect(`http://127.0.0.1:${nodes[0]}`, { ticket });
   await act(session).finally(() => session.close());
 }
 

@@ -1,0 +1,72 @@
+// Plain writes, patches and wills, against a real node.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+import { applyRules, behindRelay, open, runExamples, until } from './node.mjs';
+
+test('a plain write adds a missing topic, and an existing one keeps its type', async (t) => {
+  const session = await open(t);
+  assert.equal(await session.get('plain/count'), undefined);
+  await assert.rejects(session.set('plain/count', 1, { create: false }), { code: 301, message: /plain\/count.*add the topic first/ });
+  assert.ok((await session.set('plain/count', 1n, { properties: { CONFLATION: 'off' } })).created);
+  assert.ok(!(await session.set('plain/count', 2, { properties: { CONFLATION: 'always' } })).created);
+  const { version } = await session.transact([{ set: 'plain/count', value: 3 }, { set: 'plain/new', value: 'a' }]);
+  const { type, value, version: read } = await session.get('plain/count');
+  assert.deepEqual([type, value, read, (await session.get('plain/new')).value], ['int64', 3, version, 'a']);
+  await assert.rejects(session.set('plain/count', 1.5), { code: 305, message: /plain\/count/ });
+  await assert.rejects(session.transact([{ set: 'plain/count', value: 4n, properties: { CONFLATION: 'always' } }]), { code: 302 });
+});
+
+test('a session that may not add topics sets those that exist', async (t) => {
+  applyRules('add principal "updater" "updater-password" ["UPDATER"]\nset "UPDATER" path "updated" permissions [UPDATE_TOPIC]');
+  await (await open(t)).add('updated/there');
+  const session = await open(t, { principal: 'updater', password: 'updater-password' });
+  assert.ok((await session.set('updated/there', 1)).version);
+  await assert.rejects(session.set('updated/missing', 1), { code: 301, message: /MODIFY_TOPIC/ });
+});
+
+test('only one compare-and-set gives a topic its first value', async (t) => {
+  const session = await open(t);
+  await session.add('seat');
+  const { version } = await session.get('seat');
+  await session.set('seat', 'ann', { ifVersion: version });
+  await assert.rejects(session.set('seat', 'bob', { ifVersion: version }), { code: 306 });
+});
+
+test('a patch is applied completely or not at all, and once for each key', async (t) => {
+  const session = await open(t);
+  const { version } = await session.set('patched', { list: [] });
+  const append = [{ op: 'add', path: '/list/-', value: 1 }];
+  const first = await session.patch('patched', append, { ifVersion: version, idempotencyKey: 'patch' });
+  assert.deepEqual(await session.patch('patched', append, { ifVersion: version, idempotencyKey: 'patch' }), first);
+  await assert.rejects(session.patch('patched', append, { ifVersion: version }), { code: 306 });
+  await assert.rejects(session.patch('patched', [...append, { op: 'remove', path: '/none' }]), { name: 'PatchFailed' });
+  await assert.rejects(session.patch('unpatched', append), { code: 301 });
+  const { value, version: read } = await session.get('patched');
+  assert.deepEqual([value, read], [{ list: [1] }, first.version]);
+});
+
+test('a will is published for a lost client, is set again in a new session, and can be cleared', async (t) => {
+  const { relay, admin, expire, options } = await behindRelay(t);
+  const session = await open(t, options);
+  await admin.add('willed', { type: 'string' });
+  await session.setWill('willed', 'offline', { delay: 0 });
+  for (const expected of ['offline', 'offline', 'online']) {
+    await session.set('willed', 'online');
+    if (expected === 'online') await session.clearWill();
+    await expire(session);
+    await until(async () => (await admin.get('willed')).value === expected);
+    relay.cut();
+    await session.info();
+  }
+  assert.equal((await session.get('willed')).value, 'online');
+});
+
+test('the examples of the manual run', async (t) => {
+  const session = await open(t);
+  await session.set('stock/lamps', 12);
+  for (const heading of ['Read and write topics', 'Compare-and-set', 'Wills']) await runExamples('javascript.md', heading, { session });
+  const values = await Promise.all(['prices/gold', 'stock/lamps', 'plant/7/link'].map(async (path) => (await session.get(path)).value));
+  assert.deepEqual(values, [{ bid: 1944 }, 11, 'online']);
+});
