@@ -23,7 +23,7 @@ test('the example of a worker runs', async (t) => {
   execFileSync(process.env.QUORATE_PROGRAM, ['queues', 'put', 'mail', '--select', '?mail//']);
   const stop = new AbortController();
   const sendMail = (to) => stop.abort(to);
-  await runExamples('javascript-services.md', 'Work queues', { session: await open(t), sendMail, signal: stop.signal });
+  await runExamples('javascript.md', 'Work queues', { session: await open(t), sendMail, signal: stop.signal });
   assert.equal(stop.signal.reason, 'ann');
 });
 

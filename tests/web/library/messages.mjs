@@ -38,7 +38,7 @@ test('a write with a key is applied once, whichever session repeats it', async (
   await second.set('once/set', 6);
   await until(() => events.at(-1)?.value === 6);
   assert.deepEqual(events.map(({ value }) => value), [1, 2, 3, 4, 5, 6]);
-  await runExamples('javascript-recovery.md', 'Repeat a write safely', { session: first, order: { id: 91 } });
+  await runExamples('javascript.md', 'Repeat a write safely', { session: first, order: { id: 91 } });
   assert.equal((await first.fetch('orders/91')).length, 1);
 });
 

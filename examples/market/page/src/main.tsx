@@ -15,7 +15,7 @@ async function ask<Answer>(method: string, path: string): Promise<Answer> {
 function Market({ nodes, user }: { nodes: string[]; user: string }) {
   const token = () => ask<string>('POST', `/token?user=${encodeURIComponent(user)}`);
   return (
-    <QuorateProvider url={nodes} token={token} renewSession timeout={10_000} silenceTimeout={15_000} reconnectTimeout={30_000}>
+    <QuorateProvider url={nodes} token={token} silenceTimeout={15_000} reconnectTimeout={30_000}>
       <Header user={user} />
       <Prices />
       <Orders user={user} />
