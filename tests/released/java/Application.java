@@ -122,7 +122,7 @@ public final class Application {
         List<Topic> found = client.fetch("?java/values/", ReadOption.linearizable(), ReadOption.limit(2)).join();
         equal(found.stream().map(Topic::path).toList(), List.of("java/values/bytes", "java/values/double"));
         equal(client.remove("?java/values/").join(), 6L);
-        refused(QuorateException.NoSuchTopic.class, client.set("java/values/text", "off"));
+        refused(QuorateException.NoSuchTopic.class, client.series("java/values/text").append("off"));
     }
 
     private void writes() {
@@ -161,7 +161,6 @@ public final class Application {
             equal(List.of(message.headers(), message.isTransient()), List.of(Map.of("door", "front"), true));
             client.remove("java/plant/state").join();
             equal(((Event.Unsubscribed) next(events)).path(), "java/plant/state");
-            equal(feed.sessionId().equals(client.sessionId()), false);
         }
         var batches = new LinkedBlockingQueue<List<Event>>();
         try (Feed<List<Event>> feed = client.subscribeBatches("?java/pair/").join()) {

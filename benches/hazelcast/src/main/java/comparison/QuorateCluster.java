@@ -15,7 +15,6 @@ import quorate.Client;
 import quorate.Event;
 import quorate.Quorate;
 import quorate.ReadOption;
-import quorate.WriteOption;
 
 /** Three nodes with their default settings. */
 final class QuorateCluster extends Cluster {
@@ -121,7 +120,7 @@ final class QuorateCluster extends Cluster {
     private record Branch(Client client) implements Connection {
         @Override
         public CompletionStage<?> add(String key, String value) {
-            return client.set("map/" + key, value, WriteOption.add());
+            return client.set("map/" + key, value);
         }
 
         @Override

@@ -94,7 +94,7 @@ final class Options {
         if (get("add") instanceof Map<?, ?> properties) {
             fields.put("specification", Map.of("type", value.type().wire(), "properties", properties));
         } else if (get("existing") == null) {
-            fields.put("specification", Map.of("type", value.type().wire()));
+            fields.put("add", Map.of());
         }
         return fields;
     }

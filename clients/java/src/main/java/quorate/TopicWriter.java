@@ -39,11 +39,7 @@ record TopicWriter(Channel channel) {
 
     CompletableFuture<Optional<Version>> set(String path, Object value, WriteOption[] given) {
         var options = new Options(given, "condition", "add", "existing", "idempotencyKey", "timeout");
-        Map<String, Object> fields = options.setting(Value.of(mapper(), value));
-        if (options.get("add") == null) {
-            fields.remove("specification");
-        }
-        return update("set", path, fields, options);
+        return update("set", path, options.setting(Value.of(mapper(), value)), options);
     }
 
     CompletableFuture<Optional<Version>> patch(String path, Object operations, WriteOption[] given) {

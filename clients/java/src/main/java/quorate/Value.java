@@ -235,10 +235,6 @@ public final class Value {
         return new Value(mapper, type, type == TopicType.INT64 ? json.replace("\"", "") : json.strip());
     }
 
-    static Value received(String wireType, String json) {
-        return received(DEFAULT_MAPPER, wireType, json);
-    }
-
     static Value received(ObjectMapper mapper, JsonNode typed) {
         var value = Json.typed(typed);
         return received(mapper, value.getKey(), value.getValue());

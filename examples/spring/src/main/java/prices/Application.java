@@ -1,6 +1,5 @@
 package prices;
 
-import java.time.Duration;
 import java.util.concurrent.CompletionException;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
@@ -31,11 +30,6 @@ public class Application {
             @Value("${quorate.urls}") String urls,
             @Value("${quorate.principal}") String principal,
             @Value("${quorate.password}") String password) {
-        // The silence timeout limits the gap after the active machine freezes or loses its network.
-        return Quorate.builder()
-                .addresses(urls)
-                .password(principal, password)
-                .silenceTimeout(Duration.ofSeconds(5))
-                .connect();
+        return Quorate.builder().addresses(urls).password(principal, password).connect();
     }
 }

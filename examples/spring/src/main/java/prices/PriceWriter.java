@@ -10,7 +10,6 @@ import quorate.Client;
 import quorate.Condition;
 import quorate.Lock;
 import quorate.QuorateException;
-import quorate.WriteOption;
 
 /** Continues a random walk from the price that the previous writer has left. */
 @Component
@@ -31,8 +30,7 @@ class PriceWriter {
     void run() throws InterruptedException {
         while (true) {
             LOG.info("{} is the standby", instance);
-            try (Lock lock =
-                    client.exclusiveWriter("prices", Lock.Scope.CONNECTION).join()) {
+            try (Lock lock = client.exclusiveWriter("prices").join()) {
                 LOG.info("{} is active", instance);
                 publishWhileHeld(lock);
             } catch (CompletionException failure) {
@@ -55,7 +53,7 @@ class PriceWriter {
                     price.tick() + 1,
                     price.cents() + ThreadLocalRandom.current().nextInt(-5, 6),
                     instance);
-            client.set(PATH, price, WriteOption.add(), Condition.held(lock)).join();
+            client.set(PATH, price, Condition.held(lock)).join();
             Thread.sleep(200);
         }
     }

@@ -15,7 +15,6 @@ import org.junit.jupiter.api.io.TempDir;
 import quorate.Client;
 import quorate.Quorate;
 import quorate.QuorateException;
-import quorate.WriteOption;
 
 class TlsTest extends ClusterCase {
     @Test
@@ -42,13 +41,20 @@ class TlsTest extends ClusterCase {
         assertTrue(assertThrows(QuorateException.class, builder::connect)
                 .getMessage()
                 .contains("is not trusted"));
+        String plain = assertThrows(QuorateException.class, admin().addresses("http://127.0.0.1:" + port)::connect)
+                .getMessage();
+        assertTrue(plain.endsWith("begin the address with https://") && !plain.contains("within"), plain);
+        Quorate encrypted = admin().addresses(System.getenv("QUORATE_URLS").replace("http:", "https:"));
+        String needless =
+                assertThrows(QuorateException.class, encrypted::connect).getMessage();
+        assertTrue(needless.contains("does not use TLS") && !needless.contains("within"), needless);
         assertThrows(IllegalArgumentException.class, () -> builder.ca(dir.resolve("n1.key")));
         String pem = Files.readString(dir.resolve("ca.pem"));
         for (var encoding : List.of(UTF_8, StandardCharsets.UTF_16LE)) {
             Path saved = Files.writeString(dir.resolve("saved.pem"), "\uFEFF" + pem.replace("\n", "\r\n"), encoding);
             try (Client client = builder.ca(saved).connect()) {
                 String text = encoding.name().repeat(50_000);
-                client.set("secure", text, WriteOption.add()).join();
+                client.set("secure", text).join();
                 assertEquals(text, next(values(client, ">secure")).asString());
             }
         }

@@ -45,7 +45,7 @@ class ValuesTest extends ClusterCase {
         for (int number = 0; number < samples.size(); number++) {
             Value value = Value.of(samples.get(number));
             String path = "exact/" + number;
-            client.set(path, value, WriteOption.add()).join();
+            client.set(path, value).join();
             assertEquals(value, next(events));
             assertEquals(value, client.get(path).join().orElseThrow().value());
             assertEquals(
@@ -109,7 +109,7 @@ class ValuesTest extends ClusterCase {
         assertEquals(List.of(new Event.Current()), next(batches));
         for (int value : List.of(1, 2, 3)) {
             client.transact(Stream.of("a", "b", "c")
-                    .map(name -> Step.set("batch/" + name, value, WriteOption.add()))
+                    .map(name -> Step.set("batch/" + name, value))
                     .toList());
         }
         assertEquals(

@@ -3,6 +3,7 @@ package quorate.protocol;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.MissingNode;
 import java.net.URI;
+import java.net.http.WebSocketHandshakeException;
 import java.security.cert.CertificateException;
 import java.util.ArrayDeque;
 import java.util.Collections;
@@ -12,6 +13,7 @@ import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -19,6 +21,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import javax.net.ssl.SSLException;
 import org.jspecify.annotations.Nullable;
 import quorate.QuorateException;
 
@@ -84,7 +87,11 @@ final class Search {
     QuorateException timeout() {
         String reasons = settings.addresses().all().stream()
                 .map(url -> url + ": "
-                        + (failures.containsKey(url) ? failures.get(url).getMessage() : "no answer"))
+                        + (failures.containsKey(url)
+                                ? Objects.toString(
+                                        mistake(failures.get(url)),
+                                        failures.get(url).getMessage())
+                                : "no answer"))
                 .collect(Collectors.joining("; "));
         String text = "could not open a session within " + settings.timeout().toMillis() + " ms: " + reasons;
         return Failures.of(
@@ -214,18 +221,29 @@ final class Search {
     private void failed(Link link, QuorateException error) {
         failures.put(link.url, error);
         unreachable.add(link.url);
-        if (session.id().isEmpty()
-                && settings.addresses().all().stream().allMatch(url -> isUntrusted(failures.get(url)))) {
-            String text = "the certificate of " + link.url
-                    + " is not trusted: check the host name, and pass the cluster's CA to ca()";
-            session.fail(Failures.of(Failures.NONE, text, false, error.getCause()));
+        String mistake = mistake(error);
+        if (mistake != null
+                && session.id().isEmpty()
+                && settings.addresses().all().stream().allMatch(url -> mistake(failures.get(url)) != null)) {
+            session.fail(Failures.of(Failures.NONE, link.url + ": " + mistake, false, error.getCause()));
         } else {
             giveUp(link, 0);
         }
     }
 
-    private static boolean isUntrusted(@Nullable Throwable error) {
-        return error != null && (error instanceof CertificateException || isUntrusted(error.getCause()));
+    /** Describes a failure that no later attempt can avoid, because the program's options are wrong. */
+    private static @Nullable String mistake(@Nullable Throwable error) {
+        if (error instanceof CertificateException) {
+            return "the certificate is not trusted: check the host name, and pass the cluster's CA to ca()";
+        }
+        if (error instanceof WebSocketHandshakeException refused
+                && refused.getResponse().headers().allValues("Quorate-Error").contains("tls-required")) {
+            return "this port uses TLS: begin the address with https://";
+        }
+        if (error instanceof SSLException && String.valueOf(error.getMessage()).contains("plaintext")) {
+            return "this port does not use TLS: configure TLS on the node, or begin the address with http://";
+        }
+        return error == null ? null : mistake(error.getCause());
     }
 
     private void giveUp(Link link, long retryMs) {
