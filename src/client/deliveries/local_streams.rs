@@ -16,7 +16,7 @@ use quorate_protocol::delivery::NotifiedChange;
 pub(crate) enum StreamKind {
     /// Events of the subscribed topics that the selector matches.
     Topics(Arc<Selector>),
-    /// Events of all subscribed topics. The stream has no selection of its own.
+    /// Events of all subscribed topics. The stream selects nothing.
     Session,
     /// Notifications of the listener with the stream's own number.
     Listener,
