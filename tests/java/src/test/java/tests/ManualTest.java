@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
-import java.util.List;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
@@ -15,13 +14,11 @@ class ManualTest extends ClusterCase {
     /** The first example is a whole program. The others run inside it, each in its own block. */
     @Test
     void theExamplesRun(@TempDir Path dir) throws Exception {
-        var blocks = new ArrayList<String>();
-        for (String page : List.of("java", "java-subscriptions", "java-outages", "java-services")) {
-            Pattern.compile("(?s)```java\n(.*?)```")
-                    .matcher(Files.readString(ROOT.resolve("docs/clients/" + page + ".md")))
-                    .results()
-                    .forEach(block -> blocks.add(block.group(1)));
-        }
+        var blocks = new ArrayList<>(Pattern.compile("(?s)```java\n(.*?)```")
+                .matcher(Files.readString(ROOT.resolve("docs/clients/java.md")))
+                .results()
+                .map(block -> block.group(1))
+                .toList());
         String program = blocks.remove(0)
                 .replace("http://127.0.0.1:7403", System.getenv("QUORATE_URLS"))
                 .replace("quorate-dev", CLUSTER.toString());
