@@ -45,15 +45,16 @@ class Calls(ClusterCase):
 
     async def test_bad_input_does_not_end_the_session(self) -> None:
         wrong: list[Any] = [(math.nan, None), ({1}, None), ("\ud800", None), (2**63, "int64"), (1.5, "int64")]
-        wrong += [(1, "string"), ("a", "binary"), ("1", "double"), (1, "float")]
+        wrong += [(1, "string"), ("a", "binary"), ("1", "double"), (1, "float"), (True, "int64")]
+        wrong += [({1: "a"}, None), ([Decimal("NaN")], None), (Decimal(1), "string")]
         for value, kind in wrong:
             with self.assertRaises((TypeError, ValueError)):
                 await self.client.set("bad", value, type=kind)
         for code, call in [
-            (301, self.client.set("bad", 1)),
+            (301, self.client.set("bad", 1, add=False)),
             (303, self.client.set("a//b", 1)),
-            (308, self.client.set("bad", "x" * 1_100_000, add=True)),
-            (308, self.client.set("bad", "x" * 3_000_000, add=True)),
+            (308, self.client.set("bad", "x" * 1_100_000)),
+            (308, self.client.set("bad", "x" * 3_000_000)),
             (110, self.client.set("bad", 1, if_version="yesterday")),
             (304, self.client.add("bad", "json", {"NO": "1"})),
             (309, self.client.fetch("?(")),
@@ -67,11 +68,11 @@ class Calls(ClusterCase):
         self.client._session.outbox.link.abort()
         self.assertTrue(await self.client.add("bad", "json", {"CONFLATION": "off"}))
         with self.fails(302):
-            await self.client.set("bad", 1, add=True)
+            await self.client.set("bad", 1, properties={"PRIORITY": "high"})
 
     async def test_long_answers_are_read_page_by_page(self) -> None:
         paths = [f"pages/{number:04}" for number in range(2500)]
-        await asyncio.gather(*(self.client.set(path, "x" * 900, add=True) for path in paths))
+        await asyncio.gather(*(self.client.set(path, "x" * 900) for path in paths))
         for limit in (None, 0, 2000):
             self.assertEqual([topic.path for topic in await self.client.fetch("?pages/", limit=limit)], paths[:limit])
         found = await asyncio.gather(*(self.client.fetch(path) for path in paths[:200]))
@@ -80,7 +81,7 @@ class Calls(ClusterCase):
             await self.client.subscribe("?pages/", buffer_bytes=100_000).__aenter__()
         self.assertEqual([await self.client.remove("?pages/") for _ in range(2)], [2500, 0])
 
-        versions = await asyncio.gather(*(self.client.set("past", number, add=True) for number in range(2500)))
+        versions = await asyncio.gather(*(self.client.set("past", number) for number in range(2500)))
         rows = await self.client.history("past")
         self.assertEqual([(row.value, row.version) for row in rows], list(enumerate(versions)))
         self.assertEqual(await self.client.history("past", newest_first=True, limit=1200), rows[::-1][:1200])
@@ -100,7 +101,7 @@ class Calls(ClusterCase):
 
     async def test_connections_are_cut_around_the_initial_values(self) -> None:
         paths = [f"cuts/{number}" for number in range(2000)]
-        await asyncio.gather(*(self.client.set(path, 0, add=True) for path in paths))
+        await asyncio.gather(*(self.client.set(path, 0) for path in paths))
         for step, lines in enumerate([-1, 0, 1, 2, 3, 1000, 2003], 1):
             client = await self.cluster.connect()
             if lines < 0:
@@ -203,7 +204,7 @@ class Calls(ClusterCase):
     async def test_a_leading_slash_does_not_widen_the_selector_before(self) -> None:
         async with self.client.subscribe("?slash/", "/other") as events:
             for path in ("slash", "slash/a", "other"):
-                await self.client.set(path, 1, add=True)
+                await self.client.set(path, 1)
             self.assertEqual([(await next_value(events)).path for _ in range(2)], ["slash/a", "other"])
 
     async def test_removals_among_long_paths_are_not_refused(self) -> None:
@@ -220,7 +221,7 @@ class Calls(ClusterCase):
         token = await self.cluster.command("security", "add-token", "admin")
         async with self.cluster.connect(principal=None, token=token, properties={"$ClientId": "one"}) as client:
             async with client.subscribe("token") as events:
-                self.assertEqual(await client.set("token", 1, add=True), (await next_value(events)).version)
+                self.assertEqual(await client.set("token", 1), (await next_value(events)).version)
         with self.fails(0, "closed"):
             await client.fetch("token")
         with self.fails(0, "closed"):
@@ -240,7 +241,7 @@ class Calls(ClusterCase):
             self.cluster.running[node].send_signal(signal.SIGSTOP)
             self.addCleanup(self.cluster.running[node].send_signal, signal.SIGCONT)
             async with asyncio.timeout(30):
-                self.assertEqual(await self.client.set("silent", 1, add=True), (await next_value(events)).version)
+                self.assertEqual(await self.client.set("silent", 1), (await next_value(events)).version)
                 asking = asyncio.create_task(self.client.request("silent", 1))
                 (await anext(requests)).respond(2)
                 self.assertEqual(await asking, 2)
@@ -248,11 +249,15 @@ class Calls(ClusterCase):
 
 class Tls(ClusterCase):
     async def test_the_authority_of_the_cluster_is_needed(self) -> None:
+        with self.fails(0, "begin the address with http://"):
+            await self.cluster.connect(self.cluster.urls[0].replace("http", "https")).__aenter__()
         self.cluster.stop()
         self.cluster.configure(web_plain="false")
         self.cluster.start()
         self.cluster.ready()
         url, authority = self.cluster.urls[0].replace("http", "https"), self.cluster.directory / "ca.pem"
+        with self.fails(0, "begin the address with https://"):
+            await self.cluster.connect(self.cluster.urls[0]).__aenter__()
         with self.fails(0, "ca.pem"):
             await self.cluster.connect(url).__aenter__()
         # The default from Python 3.13 on.
@@ -261,4 +266,4 @@ class Tls(ClusterCase):
         async with self.cluster.connect(url, tls=authority) as writer, self.cluster.connect(url, tls=strict) as reader:
             async with reader.subscribe("a") as events:
                 self.cluster.crash("n1")
-                self.assertEqual(await writer.set("a", 1, add=True), (await next_value(events)).version)
+                self.assertEqual(await writer.set("a", 1), (await next_value(events)).version)

@@ -1,8 +1,14 @@
 """Locks, handlers and the control of sessions, with real nodes."""
 
 import asyncio
+import dataclasses
 import gc
 import signal
+from datetime import UTC, datetime
+from decimal import Decimal
+from http import HTTPMethod
+from typing import Any
+from uuid import UUID
 
 import numpy
 import quorate
@@ -23,7 +29,7 @@ class Control(ClusterCase):
         client = await self.cluster.connect()
         events = await client.subscribe("lasting")
         gc.collect()
-        self.assertEqual(await client.set("lasting", 1, add=True), (await next_value(events)).version)
+        self.assertEqual(await client.set("lasting", 1), (await next_value(events)).version)
         for _ in range(2):
             await events.close()
             await client.close()
@@ -37,7 +43,7 @@ class Control(ClusterCase):
 
     async def test_get(self) -> None:
         await self.client.add("get/empty")
-        await self.client.set("get/?a.*", [1], add=True)
+        await self.client.set("get/?a.*", [1])
         self.assertEqual([await self.client.get(path) for path in ("get/empty", "/get/?a.*/")], [None, [1]])
         self.assertEqual([await self.client.get(path, default=7) for path in ("get/empty", "get")], [None, 7])
         with self.fails(301):
@@ -45,26 +51,64 @@ class Control(ClusterCase):
 
     async def test_set_adds_topics_with_properties_and_explains_mismatches(self) -> None:
         for value in (1, 2):
-            await self.client.set("props", value, add=True, properties={"CONFLATION": "off"})
-        with self.fails(302, "CONFLATION.*if_missing"):
-            await self.client.set("props", 3, add=True)
-        await asyncio.gather(self.client.set("props", 3, add="if_missing"), self.client.set("props", 4))
+            await self.client.set("props", value, properties={"CONFLATION": "off"})
+        with self.fails(302, "props.*if_missing"):
+            await self.client.set("props", 3, properties={"PRIORITY": "high"})
+        await asyncio.gather(
+            self.client.set("props", 3, add="if_missing", properties={"PRIORITY": "high"}), self.client.set("props", 4)
+        )
         self.assertEqual([row.value for row in await self.client.history("props")], [1, 2, 3, 4])
         with self.fails(304):
             await self.client.set("props/new", 1, add="if_missing", properties={"NO": "1"})
         await self.client.set("props/new", 1.5, type="double", add="if_missing")
-        with self.fails(305, 'type="double"'):
-            await self.client.set("props/new", 2.5)
+        await self.client.set("props/new", 2)
+        self.assertEqual(repr(await self.client.get("props/new")), "2.0")
+        with self.fails(305, "props/new.*double"):
+            await self.client.set("props/new", "2.5")
+        with self.fails(301, "props/none.*add=False"):
+            await self.client.set("props/none", 1, add=False)
 
     async def test_numpy_values_are_json(self) -> None:
-        await self.client.set("numpy", [numpy.int64(2**60), numpy.float32(0.5), numpy.True_, numpy.eye(2)], add=True)
+        await self.client.set("numpy", [numpy.int64(2**60), numpy.float32(0.5), numpy.True_, numpy.eye(2)])
         self.assertEqual(repr(await self.client.get("numpy")), repr([2**60, 0.5, True, [[1.0, 0.0], [0.0, 1.0]]]))
         for value in (numpy.float32("nan"), numpy.datetime64(1, "ns")):
             with self.assertRaises((TypeError, ValueError)):
                 await self.client.set("numpy", value)
 
+    async def test_records_and_decimals_keep_their_digits(self) -> None:
+        odds = Decimal("0.10000000000000000000000000001")
+        bet = dataclasses.make_dataclass("Bet", ["odds", "at", "state", "by_id"])
+        at, state = datetime(2027, 1, 2, 3, 4, tzinfo=UTC), HTTPMethod.GET
+        await self.client.set("bet", [bet(odds, at, state, {UUID(int=1): at.date()})])
+        by_id = {str(UUID(int=1)): "2027-01-02"}
+        expected = [{"odds": odds, "at": "2027-01-02T03:04:00+00:00", "state": "GET", "by_id": by_id}]
+        await self.client.set("bet/double", 0.5, type="double")
+        async with self.cluster.connect(decimals=True) as exact, exact.subscribe("bet") as events:
+            self.assertEqual([(await next_value(events)).value, await exact.get("bet")], [expected] * 2)
+            self.assertEqual(repr(await exact.get("bet/double")), "0.5")
+        self.assertEqual((await self.client.get("bet"))[0]["odds"], 0.1)
+
+    async def test_a_patch_is_atomic_conditional_and_repeatable(self) -> None:
+        version = await self.client.set("patched", {"list": []})
+        append = {"op": "add", "path": "/list/-", "value": Decimal("1.5")}
+        versions = {await self.client.patch("patched", [append], idempotency_key="patch") for _ in range(2)}
+        with self.fails(306):
+            await self.client.patch("patched", [append], if_version=version)
+        with self.fails(330):
+            await self.client.patch("patched", [append, {"op": "remove", "path": "/none"}])
+        [topic] = await self.client.fetch("patched")
+        self.assertEqual((topic.value, {topic.version}), ({"list": [1.5]}, versions))
+
+    async def test_a_missing_lock_or_condition_is_no_unconditional_write(self) -> None:
+        mistakes: list[dict[str, Any]] = [{"lock": None}, {"lock": self.client.lock("a")}, {"condition": None}]
+        for options in mistakes:
+            with self.assertRaisesRegex(TypeError, "leave it out"):
+                await self.client.set("unguarded", 1, **options)
+            self.assertRaises(TypeError, quorate.Remove, "unguarded", **options)
+        self.assertEqual(await self.client.fetch("unguarded"), [])
+
     async def test_a_lock_has_one_holder_among_tasks_and_clients(self) -> None:
-        await self.client.set("counter", 0, add=True)
+        await self.client.set("counter", 0)
         counts: list[int] = []
         sequences: list[int] = []
 
@@ -99,11 +143,13 @@ class Control(ClusterCase):
         await self.client.add("fenced")
         async with self.client.lock("kept") as kept, self.client.lock("lost", scope="connection") as lost:
             self.cut(self.client)
+            logs = self.enterContext(self.assertLogs("quorate", "WARNING"))
             async with self.other.lock("lost"):
                 with self.fails(306):
                     await self.client.set("fenced", 1, lock=lost)
             self.assertTrue(await self.client.set("fenced", 1, lock=kept))
             self.assertFalse(await lost.release())
+            self.assertRegex("".join(logs.output), "^[^ ]*the lock lost was lost[ a-z]*$")
 
     async def test_an_exclusive_writer_keeps_others_out(self) -> None:
         await self.client.add("plant/7")
@@ -140,7 +186,7 @@ class Control(ClusterCase):
             async with self.client.subscribe("?rooms/7//") as events:
                 notice = await anext(notices)
                 self.assertEqual((notice.selector, notice.properties), ("?rooms/7//", {"$Principal": "admin"}))
-                await self.client.set(notice.prefix, "open", add=True)
+                await self.client.set(notice.prefix, "open")
                 self.assertEqual((await next_value(events)).path, "rooms/7")
 
     async def test_an_authentication_handler_decides_also_after_a_lost_connection(self) -> None:

@@ -56,14 +56,14 @@ class Flights(ClusterCase):
         unanswered: deque[asyncio.Task[str | None]] = deque()
         versions = []
         for number, (path, value) in enumerate(updates):
-            unanswered.append(asyncio.create_task(client.set(path, value, add=True)))
+            unanswered.append(asyncio.create_task(client.set(path, value)))
             if number in KILLS:
                 await asyncio.sleep(0.002)
                 self.cluster.crash(KILLS[number])
             if len(unanswered) > UNANSWERED:
                 versions.append(await unanswered.popleft())
         versions += await asyncio.gather(*unanswered)
-        await client.set("end", True, add=True)
+        await client.set("end", True)
         return [version for version in versions if version]
 
     async def follow(self, events: AsyncIterator[quorate.Event], published: list[tuple[str, Any]]) -> list[str]:

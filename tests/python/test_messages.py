@@ -34,7 +34,6 @@ class Messages(RelayCase):
                 await self.admin.set(
                     "posed",
                     value,
-                    add=True,
                     properties={"TIME_SERIES": "true", "TIME_SERIES_RETAINED_RANGE": "limit 100"},
                 )
                 self.assertEqual([event.value for event in (await anext(updates)).events], [value])

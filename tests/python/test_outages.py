@@ -24,11 +24,11 @@ class Outages(RelayCase):
         client = await self.connect()
         before = client.session_id
         self.relay.loses_answers = True
-        sent = asyncio.create_task(client.set("sent", 1, add=True))
+        sent = asyncio.create_task(client.set("sent", 1))
         while not await self.admin.get("sent", None):
             await asyncio.sleep(0.02)
         await self.expire()
-        waiting = asyncio.gather(client.set("unsent", 1, add=True), client.set("unsent", 2), client.get("sent"))
+        waiting = asyncio.gather(client.set("unsent", 1), client.set("unsent", 2), client.get("sent"))
         self.relay.mend()
         with self.assertLogs("quorate", "WARNING"), self.assertRaises(quorate.QuorateError) as raised:
             await sent
@@ -53,7 +53,7 @@ class Outages(RelayCase):
             self.assertTrue(await lock.lost())
             self.assertFalse(await lock.release())
             with self.fails(306):
-                await client.set("fenced", 1, add=True, lock=lock)
+                await client.set("fenced", 1, lock=lock)
             while (event := await anext(events)).kind != "reset":
                 pass
             self.assertEqual((event.reason, (await next_value(events)).value), ("session_renewed", outage))
@@ -63,6 +63,20 @@ class Outages(RelayCase):
             asking = asyncio.create_task(client.request("echo", None))
             (await anext(requests)).respond(outage)
             self.assertEqual(await asking, outage)
+
+    async def test_a_will_is_published_for_each_lost_session_until_it_is_cleared(self) -> None:
+        self.enterContext(self.assertLogs("quorate", "WARNING"))
+        client = await self.connect()
+        await client.set("presence", "online", type="string")
+        await client.set_will("presence", "offline", delay=0)
+        for expected in ("offline", "offline", "online"):
+            await client.set("presence", "online")
+            if expected == "online":
+                await client.clear_will()
+            await self.expire()
+            self.assertEqual(await self.admin.get("presence", read="linearizable"), expected)
+            self.relay.mend()
+            await client.get("presence")
 
     async def test_without_renewal_the_client_ends_with_its_session(self) -> None:
         client = await self.enterAsyncContext(
@@ -118,7 +132,7 @@ class Outages(RelayCase):
         client = await self.connect(reconnect_timeout=600, write_timeout=0.5)
         self.relay.loses_answers = True
         with self.assertRaises(quorate.QuorateError) as sent:
-            await client.set("late/sent", 1, add=True)
+            await client.set("late/sent", 1)
         self.relay.cut()
         while client._session.outbox.link:
             await asyncio.sleep(0.02)
@@ -142,7 +156,7 @@ class Outages(RelayCase):
         client = await self.connect(silence_timeout=4, reconnect_timeout=60)
         events = await self.enterAsyncContext(client.subscribe("picture"))
         self.relay.bytes_per_s = 50_000
-        await client.set("picture", "é" * 200_000, add=True)
+        await client.set("picture", "é" * 200_000)
         self.assertEqual((await next_value(events)).value, "é" * 200_000)
         self.assertEqual(self.relay.connections, 1)
 

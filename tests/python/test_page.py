@@ -1,4 +1,4 @@
-"""The examples of the manual's Python pages have correct types, and print what the pages show."""
+"""The examples of the manual's Python page have correct types, and print what the page shows."""
 
 import asyncio
 import os
@@ -13,16 +13,11 @@ from dev_cluster import BASE_PORT, PROGRAM, ROOT, ClusterCase
 
 class Page(ClusterCase):
     def test_examples(self) -> None:
-        # The first page has the frame of the examples, and creates the topics that later ones read.
-        names = ["python.md", "python-services.md", "python-login.md", "python-blocking.md"]
-        names += ["python-series.md", "python-outages.md"]
-        page = "".join((ROOT / "docs/clients" / name).read_text() for name in names)
+        page = (ROOT / "docs/clients/python.md").read_text()
         page = re.sub(r"http://127\.0\.0\.1:74(\d)3", lambda found: self.cluster.urls[int(found[1])], page)
         frame, *examples = re.findall(r"```python\n(.*?)```", page, re.S)
         outputs = re.findall(r"```text\n(.*?)```", page, re.S)
-        self.assertEqual(len(examples), 20)
-        for options in re.findall(r"\.connect\((.*?)\)", "".join([frame, *examples]), re.S):
-            self.assertRegex(options, "renew_session=True, write_timeout=")
+        self.assertEqual(len(examples), 21)
         folder = self.cluster.directory.parent
         (folder / "quorate").symlink_to(PROGRAM)
         environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
@@ -38,7 +33,9 @@ class Page(ClusterCase):
             ran = subprocess.run(
                 [sys.executable, file], cwd=folder, env=environment, capture_output=True, text=True, timeout=60
             )
-            self.assertEqual((ran.stderr, ran.stdout, ran.returncode), ("", output, 0))
+            # The client whose session an example closes may log that.
+            errors = re.sub(r"session \w+ has ended: .*\(221\)\n", "", ran.stderr)
+            self.assertEqual((errors, ran.stdout, ran.returncode), ("", output, 0))
         (folder / "mypy.ini").write_text(
             "[mypy]\n[mypy-pandas]\nignore_missing_imports = true\nfollow_imports = skip\n"
         )

@@ -67,7 +67,7 @@ class Topics(RelayCase):
     async def test_a_follower_sees_a_series_come_and_go(self) -> None:
         async with self.admin.follow("later") as updates:
             for value in "ab":
-                await self.admin.set("later", value, add=True, properties=SERIES)
+                await self.admin.set("later", value, properties=SERIES)
                 self.assertEqual(await anext(updates), quorate.SeriesUpdate("snapshot", []))
                 self.assertEqual([event.value for event in (await anext(updates)).events], [value])
                 await self.admin.remove("later")
@@ -76,8 +76,8 @@ class Topics(RelayCase):
             await self.admin.follow("ordinary")
 
     async def test_conditions(self) -> None:
-        await self.admin.set("bid", {"price": 5}, add=True, if_missing=True)
-        version = await self.admin.set("count", 5, type="int64", add=True)
+        await self.admin.set("bid", {"price": 5}, if_missing=True)
+        version = await self.admin.set("count", 5, type="int64")
         cheap = Condition.field("/price", "<", 6)
         for path, holds, fails in [
             ("bid", cheap & Condition.no_field("/sold"), cheap & Condition.field("/price", ">", 5)),
@@ -93,12 +93,12 @@ class Topics(RelayCase):
         unmet: list[dict[str, Any]] = [{"if_missing": True}, {"if_value": {"price": 5}}, {"condition": cheap}]
         for options in unmet:
             with self.fails(306):
-                await self.admin.set("bid", {}, add=True, **options)
+                await self.admin.set("bid", {}, **options)
 
     async def test_reads_on_another_node_include_a_write(self) -> None:
         async with self.cluster.connect(self.cluster.urls[2]) as other:
             for value in range(1, 20):
-                version = await self.admin.set("fresh", value, add=True)
+                version = await self.admin.set("fresh", value)
                 self.assertEqual(await other.get("fresh", at_least=version), value)
                 await self.admin.set("fresh", -value)
                 self.assertEqual(await other.get("fresh", read="linearizable"), -value)

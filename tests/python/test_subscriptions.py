@@ -39,7 +39,7 @@ class OneSession(SubscriptionCase):
         paths = [f"rows/{number}" for number in range(1000)]
 
         async def write(value: int) -> None:
-            await asyncio.gather(*(self.admin.set(path, value, add=True) for path in paths))
+            await asyncio.gather(*(self.admin.set(path, value) for path in paths))
 
         await write(0)
         client = await self.connect(reconnect_timeout=10)
@@ -58,7 +58,7 @@ class OneSession(SubscriptionCase):
         batches = await client.batches()
         await anext(batches)
         self.relay.cut()
-        await self.admin.set("unrelated", 1, add=True)
+        await self.admin.set("unrelated", 1)
         await self.until_gone(f"test is '{self.id()}'")
         await write(2)
         with self.assertLogs("quorate", "WARNING") as logs:
@@ -90,7 +90,7 @@ class OneSession(SubscriptionCase):
         self.assertEqual([event async for event in wide], [])
 
     async def test_scrolling_leaves_nothing_behind(self) -> None:
-        await self.admin.set("scrolled", 1, add=True)
+        await self.admin.set("scrolled", 1)
         client = await self.connect()
 
         async def scroll() -> None:
@@ -112,7 +112,7 @@ class OneSession(SubscriptionCase):
         self.assertEqual((await until("initial", events))[2:], [])
 
     async def test_a_transaction_across_subscriptions_is_one_batch(self) -> None:
-        await self.admin.set("left", 0, add=True)
+        await self.admin.set("left", 0)
         async with self.admin.select("left"), self.admin.select("right"), self.admin.batches() as batches:
             await self.admin.transact([quorate.Set("left", 1), quorate.Set("right", 2)])
             found = [[it.value for it in await anext(batches) if it.kind == "value"] for _ in range(2)]
@@ -183,7 +183,7 @@ class SlowLoops(SubscriptionCase):
         await client.publish("skipped/price", "message")
         await self.flood(client, "skipped/price")
         await client.set("skipped/price", "last")
-        await client.set("flowing", 1, add=True)
+        await client.set("flowing", 1)
         self.assertEqual((await until("value", other))[-1], "subscribed flowing")
         found: list[quorate.Event] = []
         batches = stalled.batches()
@@ -208,6 +208,6 @@ class SlowLoops(SubscriptionCase):
         client = await self.connect()
         stalled, other = await client.subscribe("closed"), await client.subscribe("freed")
         await self.flood(client, "closed", is_message=True)
-        await client.set("freed", 1, add=True)
+        await client.set("freed", 1)
         await stalled.close()
         self.assertEqual((await next_value(other)).value, 1)

@@ -44,7 +44,7 @@ class Blocking(ClusterCase):
             self.assertEqual(ours - {"next"}, theirs, name)
 
     def test_clients_share_one_thread_and_serve_many(self) -> None:
-        self.client.set("shared", 0, add=True)
+        self.client.set("shared", 0)
 
         def count(client: quorate.sync.Client) -> None:
             with client.lock("shared") as lock:
@@ -75,7 +75,7 @@ class Blocking(ClusterCase):
             self.assertEqual(events.next(timeout=0).kind, "initial")
             with self.assertRaises(TimeoutError):
                 events.next(timeout=0.05)
-            self.client.set("late", 1, add=True)
+            self.client.set("late", 1)
             self.assertEqual([events.next(timeout=60).kind for _ in range(2)], ["subscribed", "value"])
             lock = self.client.exclusive_writer("late")
             with self.assertRaises(TimeoutError):
@@ -121,7 +121,7 @@ class Blocking(ClusterCase):
                     wait()
                 except KeyboardInterrupt:
                     print("interrupted")
-            client.set("interrupted", 1, add=True)
+            client.set("interrupted", 1)
             print(next(events).kind, next(events).value)
             events.next()
         """)
@@ -140,7 +140,7 @@ class Blocking(ClusterCase):
                         client.get("forked")
                     except quorate.QuorateError as error:
                         print(error)
-                    connect().set("forked", "child", add=True)
+                    connect().set("forked", "child")
                     sys.exit()
                 os.wait()
                 print(client.get("forked"), lock.is_held())

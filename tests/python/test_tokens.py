@@ -138,6 +138,18 @@ class Tokens(ClusterCase):
             async with client.subscribe("b"):
                 self.assertEqual([expiry > 0 for expiry in await self.expiries(client, "b")], [True])
 
+    async def test_a_login_waits_for_a_handler_that_is_away(self) -> None:
+        await self.cluster.add_rules('set authentication handlers ["system" "late"]')
+        self.addAsyncCleanup(self.cluster.add_rules, 'set authentication handlers ["system"]')
+        with self.fails(0, r"within 1 s.*\(506\)"):
+            await self.cluster.connect(principal="ann", password="right", timeout=1)
+        waiting = asyncio.ensure_future(self.cluster.connect(principal="ann", password="right"))
+        await asyncio.sleep(1)
+        async with self.cluster.connect() as server, server.authenticator("late") as logins:
+            while not await (await anext(logins)).allow():
+                pass
+            await (await waiting).close()
+
     async def test_two_clients_serve_as_one_handler_and_name_the_owners_of_tokens(self) -> None:
         await self.cluster.add_rules('set authentication handlers ["system" "app"]')
 

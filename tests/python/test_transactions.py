@@ -20,7 +20,7 @@ class Transactions(ClusterCase):
     def test_a_blocking_client_applies_all_steps_or_none(self) -> None:
         password = self.cluster.password()
         client = self.enterContext(quorate.sync.connect(*self.cluster.urls, principal="admin", password=password))
-        client.transact([Set("shop/stock", 12, type="int64", add=True), Set("shop/cart", {"lamps": 1}, add=True)])
+        client.transact([Set("shop/stock", 12, type="int64"), Set("shop/cart", {"lamps": 1})])
         [stock] = client.fetch("shop/stock")
         events = client.subscribe("?shop/")
         steps = [
@@ -42,35 +42,25 @@ class Transactions(ClusterCase):
 
     async def test_steps_take_the_type_of_their_topic_and_add_missing_topics(self) -> None:
         async with self.cluster.connect() as client:
-            version = await client.set("typed/int", 1, type="int64", add=True, properties=UNCONFLATED)
-            await client.set("typed/text", "a", type="string", add=True)
+            version = await client.set("typed/int", 1, type="int64", properties=UNCONFLATED)
+            await client.set("typed/text", "a", type="string")
             await client.transact(
                 [Set("typed/int", 5, if_version=version), Set("typed/new", 1), Check("typed/text", if_value="a")]
             )
             found = [(it.type, it.value) for it in await client.fetch("?typed/")]
             self.assertEqual(found, [("int64", 5), ("json", 1), ("string", "a")])
             for value in ("x", 1.5, [1]):
-                with self.assertRaisesRegex(quorate.QuorateError, "step 1.*type int64"):
+                with self.assertRaisesRegex(quorate.QuorateError, "typed/int.*int64|int64.*typed/int"):
                     await client.transact([Set("typed/int", value)])
             with self.fails(301, "typed/none"):
                 await client.transact([Set("typed/none", 1, add=False)])
             self.assertRaises(ValueError, Remove, "typed/int", if_missing=False)
 
-    async def test_looking_up_types_keeps_the_order_of_commands(self) -> None:
-        async with self.cluster.connect() as client:
-            await asyncio.gather(client.transact([Set("ordered", 1)]), client.set("ordered", 2))
-            cancelled = asyncio.create_task(client.transact([Set("ordered", 3)]))
-            later = asyncio.create_task(client.set("ordered", 2))
-            await asyncio.sleep(0)
-            cancelled.cancel()
-            self.assertIsNone(await later)
-            self.assertEqual(await client.get("ordered"), 2)
-
     async def test_a_batch_may_exceed_what_a_node_sends_without_a_confirmation(self) -> None:
         async with self.cluster.connect() as client, client.subscribe("?large/") as events:
             batches = events.batches()
             await anext(batches)
-            steps = [Set(f"large/{number}", bytes(3900), add=True) for number in range(257)]
+            steps = [Set(f"large/{number}", bytes(3900)) for number in range(257)]
             with self.fails(325, "257 steps"):
                 await client.transact(steps)
             await client.transact(steps[1:])
@@ -79,7 +69,7 @@ class Transactions(ClusterCase):
     async def test_transactions_are_applied_once_when_the_node_is_killed(self) -> None:
         paths, count = ("bank/a", "bank/b", "unselected"), 300
         async with self.cluster.connect() as client:
-            await client.transact(Set(path, 0, add=True, properties=UNCONFLATED) for path in paths)
+            await client.transact(Set(path, 0, properties=UNCONFLATED) for path in paths)
             async with client.subscribe("?bank/") as events:
                 node = client._session.search.welcome["node"]
 

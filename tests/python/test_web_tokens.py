@@ -48,7 +48,7 @@ class WebTokens(ClusterCase):
                 sessions = await admin.sessions("$Principal is 'app:ann'")
                 return {it.id: int(it.properties["$ExpiryTime"]) > 1000 * (time.time() + 600) for it in sessions}
 
-            await ann.set("users/app:ann/note", "first", type="string", add=True)
+            await ann.set("users/app:ann/note", "first", type="string")
             async with ann.subscribe("users/app:ann/note") as events:
                 self.assertEqual((await next_value(events)).value, "first")
                 before = await expiries()
@@ -60,7 +60,7 @@ class WebTokens(ClusterCase):
                 await ann.set("users/app:ann/note", "second", type="string")
                 self.assertEqual((await next_value(events)).value, "second")
             with self.fails(401):
-                await ann.set("users/app:bob/note", "foreign", type="string", add=True)
+                await ann.set("users/app:bob/note", "foreign", type="string")
 
         with self.fails(408, r"has passed; request a new token"):
             await quorate.connect(*urls, token=signed(-120))

@@ -77,7 +77,7 @@ class Scene:
                         raise AssertionError("MQTT has accepted a job for a full queue")
                 async with connect(cluster, name) as client:
                     steps = [quorate.Publish("beside", "refused"), quorate.Publish(path, "refused")]
-                    for call in (client.set(path, "refused", type="string", add=True), client.transact(steps)):
+                    for call in (client.set(path, "refused", type="string"), client.transact(steps)):
                         (error,) = await asyncio.gather(call, return_exceptions=True)
                         assert isinstance(error, quorate.QuorateError), error
                         assert error.code == QUEUE_FULL and NAME in str(error), error
@@ -93,7 +93,7 @@ class Scene:
         """The pause keeps the workers idle while the queue fills."""
         await self.queue.command("pause")
         done = self.accepted.total()
-        await backend.set("orders/existing", label, type="string", add=True)
+        await backend.set("orders/existing", label, type="string")
         self.accepted[label] += 1
         await asyncio.gather(*(self.fill(name, 64 if len(fillers) == 1 else 1) for name in fillers))
         assert self.accepted.total() - done >= self.limit, "the queue has refused jobs before it was full"

@@ -22,7 +22,7 @@ Values = dict[str, list[str | None]]
 async def write(client: quorate.Client, path: str, acknowledged: Values, stop: asyncio.Event) -> None:
     while not stop.is_set():
         value = str(len(acknowledged[path]))
-        await client.set(path, value, add=True)
+        await client.set(path, value)
         acknowledged[path].append(value)
         await asyncio.sleep(WRITE_INTERVAL_S)
 

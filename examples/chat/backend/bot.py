@@ -56,7 +56,7 @@ class Bot:
                 async for word in generate(question):
                     text += word
                     drafts.create_task(self._draft(path, text))
-            await persist(partial(self._client.set, path, {"text": text, "done": True}, add=True))
+            await persist(partial(self._client.set, path, {"text": text, "done": True}))
         except (quorate.QuorateError, ValueError) as error:
             print(f"cannot write {path}: {error}", file=sys.stderr)
         finally:
@@ -65,7 +65,7 @@ class Bot:
     async def _draft(self, path: str, text: str) -> None:
         # The final text replaces a lost draft, and reports a lasting error.
         with suppress(quorate.QuorateError, ValueError):
-            await self._client.set(path, {"text": text, "done": False}, add=True)
+            await self._client.set(path, {"text": text, "done": False})
 
 
 async def main(data: Path, nodes: list[str]) -> None:

@@ -46,13 +46,13 @@ class Rooms:
         await self._client.add(f"rooms/{room}/messages", properties=SERIES)
         # In this order, a room lists everybody who can read it, even if the backend stops in between.
         if joins:
-            await persist(partial(self._client.set, path, sorted(members | {user}), add=True))
+            await persist(partial(self._client.set, path, sorted(members | {user})))
             await persist(partial(self._assign, user, sorted(rooms | {room})))
         else:
             await persist(partial(self._assign, user, sorted(rooms - {room})))
-            await persist(partial(self._client.set, path, sorted(members - {user}), add=True))
+            await persist(partial(self._client.set, path, sorted(members - {user})))
 
     async def _assign(self, user: str, rooms: list[str]) -> None:
         """New sessions take their rooms from the topic, so it is written first."""
-        await self._client.set(f"memberships/{user}", rooms, add=True)
+        await self._client.set(f"memberships/{user}", rooms)
         await self._client.change_sessions(filter=f'$Principal is "chat:{user}"', properties={"Rooms": rooms})

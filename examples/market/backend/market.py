@@ -23,7 +23,7 @@ class Market:
             for metal, price in self._prices.items():
                 self._prices[metal] = round(price * random.uniform(0.995, 1.005), 2)
                 try:
-                    await self._client.set(f"prices/{metal}", self._prices[metal], type="double", add=True)
+                    await self._client.set(f"prices/{metal}", self._prices[metal], type="double")
                 except quorate.QuorateError as error:
                     # The next price replaces one that was lost in an outage.
                     if error.code != DEADLINE and not error.outcome_unknown:

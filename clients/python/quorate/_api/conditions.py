@@ -1,9 +1,10 @@
 """Conditions of updates and of the steps of transactions."""
 
 from collections.abc import Callable
+from types import EllipsisType
 from typing import Any, Literal, NoReturn, Protocol
 
-from .._protocol.encoding import Json, encode
+from .._protocol.encoding import Json, encode, plain
 from .._values import TopicType
 
 ANY = "any"  # Not None, which is the version of a topic without a value.
@@ -29,9 +30,8 @@ class AnyLock(Protocol):
 class Condition:
     """A requirement on a topic. Make one with a static method, and combine several with `&` and `|`."""
 
-    def __init__(self, nodes: Callable[[TopicType | None], Nodes], needs_type: bool = False) -> None:
+    def __init__(self, nodes: Callable[[TopicType | None], Nodes]) -> None:
         self._nodes = nodes
-        self._needs_type = needs_type
 
     @staticmethod
     def missing() -> "Condition":
@@ -46,6 +46,8 @@ class Condition:
     @staticmethod
     def locked(lock: AnyLock) -> "Condition":
         """The lock has not been lost."""
+        if not hasattr(lock, "_constraint"):
+            raise TypeError(f"lock is {lock!r:.60}: pass a lock that has been awaited and acquired, or leave it out")
         return Condition(lambda _: [lock._constraint()])
 
     @staticmethod
@@ -54,16 +56,16 @@ class Condition:
         name = _name_of(operator)
 
         def nodes(type: TopicType | None) -> Nodes:
-            if "json" in (typed := encode(value, type)):
+            if "json" in (typed := encode(value, type)) and name == "is":
                 return Condition.field("", operator, value)._nodes(type)
             return ["no_value" if value is None and name == "is" else {"value": {"operator": name, "value": typed}}]
 
-        return Condition(nodes, needs_type=True)
+        return Condition(nodes)
 
     @staticmethod
     def field(pointer: str, operator: Operator, value: Any) -> "Condition":
         """Compares the part of a JSON value at a JSON pointer, such as `/bid`."""
-        comparison = {"pointer": pointer, "operator": _name_of(operator), "value": value}
+        comparison = {"pointer": pointer, "operator": _name_of(operator), "value": plain(value)}
         return Condition(lambda _: [{"json": {"conditions": [comparison]}}])
 
     @staticmethod
@@ -87,26 +89,30 @@ def constraint_of(
     if_version: str | None,
     if_missing: Literal[True] | None,
     if_value: Any,
-    lock: AnyLock | None,
-    condition: Condition | None,
+    lock: AnyLock | EllipsisType,
+    condition: Condition | EllipsisType,
 ) -> Nodes:
-    """The constraint that requires all the given options."""
-    parts = [Condition.locked(lock)] if lock else []
+    """The constraint that requires all the given options. An ellipsis stands for one that is left out."""
+    if if_missing not in (True, None):
+        raise ValueError("if_missing can only be True: to require that the topic exists, use if_version or add=False")
+    parts = [] if lock is ... else [Condition.locked(lock)]
     if if_version != ANY:
         parts.append(Condition.version(if_version))
     if if_missing:
         parts.append(Condition.missing())
     if if_value is not ...:
         parts.append(Condition.value("is", if_value))
-    if condition is not None:
+    if condition is not ...:
         parts.append(condition)
     return _joined("and", parts)._nodes(type)
 
 
 def _joined(kind: str, parts: list[Condition]) -> Condition:
     head: Nodes = [{kind: {"count": len(parts)}}] if len(parts) > 1 else []
-    needs_type = any(part._needs_type for part in parts)
-    return Condition(lambda type: head + [node for part in parts for node in part._nodes(type)], needs_type)
+    for part in parts:
+        if not isinstance(part, Condition):
+            raise TypeError(f"a condition is {part!r:.60}: make it with a method of Condition, or leave it out")
+    return Condition(lambda type: head + [node for part in parts for node in part._nodes(type)])
 
 
 def _name_of(operator: Operator) -> str:

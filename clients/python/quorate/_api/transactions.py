@@ -1,19 +1,18 @@
 """Atomic changes of several topics: `docs/guides/transactions.md`."""
 
-import asyncio
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
-from dataclasses import KW_ONLY, dataclass, replace
+from dataclasses import KW_ONLY, dataclass
+from types import EllipsisType
 from typing import Any, Literal
 
-from .._protocol.encoding import Json, encode, keyed
+from .._protocol.encoding import Json, keyed
 from .._values import QuorateError, TopicType
 from .base import Base
 from .conditions import ANY, AnyLock, Condition, constraint_of
-from .writing import EXISTS_MISMATCH, INCOMPATIBLE_VALUE, message_of
+from .writing import Adding, message_of, update_of
 
 STEPS_MAX = 256
-INVALID_TRANSACTION, PERMISSION_DENIED = 325, 401
+INVALID_TRANSACTION = 325
 
 
 @dataclass(frozen=True)
@@ -21,7 +20,6 @@ class Step:
     """The base of all steps. Its conditions apply to the state before the transaction.
 
     `if_version=None` requires a topic without a value. `type` is the type of the value and of `if_value`.
-    It defaults to the type of the existing topic.
     """
 
     path: str
@@ -29,23 +27,12 @@ class Step:
     if_version: str | None = ANY
     if_missing: Literal[True] | None = None
     if_value: Any = ...
-    lock: AnyLock | None = None
-    condition: Condition | None = None
+    lock: AnyLock | EllipsisType = ...
+    condition: Condition | EllipsisType = ...
     type: TopicType | None = None
 
     def __post_init__(self) -> None:
-        if self.if_missing not in (True, None):
-            raise ValueError(
-                f"if_missing can only be True: to require that {self.path} exists, use if_version or add=False"
-            )
-
-    def _needs_type(self) -> bool:
-        """Whether the value fits several types, so that the topic has to decide."""
-        value = self.value if isinstance(self, Set | Publish) else self.if_value
-        if value is ... and self.condition is not None:
-            return self.condition._needs_type and not self.type
-        is_clear = value is ... or isinstance(value, dict | list | tuple | bool | bytes | bytearray | memoryview)
-        return not (is_clear or self.type or self.if_missing)
+        self._constraint()  # A mistake raises where the step is made.
 
     def _encoded(self) -> Json:
         return {"path": self.path, "constraint": self._constraint(), "action": self._action()}
@@ -68,20 +55,15 @@ class Check(Step):
 
 @dataclass(frozen=True)
 class Set(Step):
-    """Sets a topic. A missing topic is added with `properties`, unless `add` is False."""
+    """Sets a topic, with the options of `Client.set`."""
 
     value: Any
     _: KW_ONLY
-    add: bool = True
+    add: Adding = True
     properties: Mapping[str, str] | None = None
 
     def _action(self) -> Json:
-        fields: Json = {"value": encode(self.value, self.type)}
-        if self.add:
-            fields["specification"] = {"type": next(iter(fields["value"])), "properties": dict(self.properties or {})}
-        elif self.properties or self.if_missing:
-            raise ValueError(f"properties and if_missing are for adding a topic, but add is False for {self.path}")
-        return {"set": fields}
+        return {"set": update_of(self.value, self.type, self.add, self.properties, self.if_missing)}
 
 
 @dataclass(frozen=True)
@@ -122,44 +104,5 @@ class Transactions(Base):
         if len(listed) > STEPS_MAX:
             text = f"the transaction has {len(listed)} steps, but the limit is {STEPS_MAX} ({INVALID_TRANSACTION})"
             raise QuorateError(text, INVALID_TRANSACTION)
-        try:
-            return str((await self._write(lambda: self._transaction(listed, idempotency_key), timeout))["index"])
-        except QuorateError as error:
-            is_from_node = error.__cause__ is None
-            if is_from_node and error.step and error.code in (EXISTS_MISMATCH, INCOMPATIBLE_VALUE):
-                error.args = (f"{error}{await self._type_advice(listed[error.step - 1])}",)
-            raise
-
-    async def _transaction(self, steps: list[Step], idempotency_key: str | None) -> Json:
-        """The command, in which the values have the types of their topics."""
-        paths = [step.path for step in steps if step._needs_type()]
-        types = dict(zip(paths, await asyncio.gather(*map(self._type_at, paths)), strict=True))
-        encoded = []
-        for number, step in enumerate(steps, 1):
-            value = step.value if isinstance(step, Set | Publish) else step.if_value
-            if (found := types.get(step.path)) and value is not ...:
-                try:
-                    encode(value, found)
-                except (TypeError, ValueError, OverflowError) as error:
-                    text = f"step {number} ({step.path}): the value does not match the topic's type {found} (305)"
-                    raise QuorateError(text, INCOMPATIBLE_VALUE, number, step.path) from error
-            encoded.append(replace(step, type=step.type or found)._encoded())
-        return keyed({"transact": {"steps": encoded}}, idempotency_key)
-
-    async def _type_at(self, path: str) -> TopicType | None:
-        """None if the topic is missing, or this client may not read it."""
-        query = {"fetch": {"selector": f">{path.strip('/')}"}}
-        try:
-            page = await self._session.read(query, self._timeout)
-        except QuorateError as error:
-            if error.code != PERMISSION_DENIED:
-                raise
-            return None
-        return next((row["type"] for row in page["rows"]), None)
-
-    async def _type_advice(self, step: Step) -> str:
-        with suppress(QuorateError):
-            if found := await self._type_at(step.path):
-                properties = ", and its properties or none" if isinstance(step, Set) and step.properties else ""
-                return f': the topic has the type {found}; pass such a value with type="{found}"{properties}'
-        return ": pass the topic's type with type="
+        command = {"transact": {"steps": [step._encoded() for step in listed]}}
+        return str((await self._write(keyed(command, idempotency_key), timeout))["index"])

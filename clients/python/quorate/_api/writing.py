@@ -1,16 +1,16 @@
 """Adding, setting and removing topics, and publishing messages."""
 
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
+from types import EllipsisType
 from typing import Any, Literal
 
-from .._protocol.encoding import Json, encode, error_of, keyed
+from .._protocol.encoding import Json, encode, keyed, plain
 from .._values import QuorateError, TopicType
 from .base import Base
 from .conditions import ANY, AnyLock, Condition, constraint_of
 
-NO_SUCH_TOPIC, EXISTS_MISMATCH, INCOMPATIBLE_VALUE = 301, 302, 305
-EXPLANATION_S = 2
+NO_SUCH_TOPIC, EXISTS_MISMATCH = 301, 302
+Adding = bool | Literal["if_missing"]
 
 
 class Writing(Base):
@@ -33,47 +33,52 @@ class Writing(Base):
         value: Any,
         *,
         type: TopicType | None = None,
-        add: bool | Literal["if_missing"] = False,
+        add: Adding = True,
         properties: Mapping[str, str] | None = None,
         if_version: str | None = ANY,
         if_missing: Literal[True] | None = None,
         if_value: Any = ...,
-        lock: AnyLock | None = None,
-        condition: Condition | None = None,
+        lock: AnyLock | EllipsisType = ...,
+        condition: Condition | EllipsisType = ...,
         idempotency_key: str | None = None,
         timeout: float | None = None,
     ) -> str | None:
         """Returns the new version when a quorum has stored it, or None if the topic had this value.
 
-        `add` adds a missing topic with `properties`. With True, an existing topic must have exactly these properties;
-        with "if_missing", it may have any. With `lock`, the update fails if that lock has been lost.
+        A missing topic is added with `type` and `properties`, unless `add` is False. If `properties` are given, an
+        existing topic must have exactly these, unless `add` is "if_missing". With `lock`, the update fails if that lock
+        has been lost.
         """
-        if properties and not add:
-            raise ValueError("properties are for a topic that is added: pass add=True")
-        if if_missing is not None and not (if_missing and add is True):
-            raise ValueError("if_missing can only be True, and needs add=True")
-        fields: Json = {"path": path, "value": encode(value, type)}
-        specification = {"type": next(iter(fields["value"])), "properties": dict(properties or {})}
+        fields = {"path": path, **update_of(value, type, add, properties, if_missing)}
         if constraint := constraint_of(type, if_version, if_missing, if_value, lock, condition):
             fields["constraint"] = constraint
-        if add and add != "if_missing":
-            fields["specification"] = specification
-        command = keyed({"set_topic": fields}, idempotency_key)
         try:
-            if add == "if_missing" and idempotency_key is not None:
-                # A separate addition would take effect in a repeat too. The key lets only one of the forms apply.
-                complete = keyed({"set_topic": {**fields, "specification": specification}}, idempotency_key)
-                answer = await self._add_and_set(complete, command, timeout)
-            elif add == "if_missing":
-                addition = {"add_topic": {"path": path, "specification": specification}}
-                answer = await self._add_and_set(addition, command, timeout)
-            else:
-                answer = await self._write(command, timeout)
+            return _version_of(await self._write(keyed({"set_topic": fields}, idempotency_key), timeout))
         except QuorateError as error:
-            if error.code not in (EXISTS_MISMATCH, INCOMPATIBLE_VALUE):
-                raise
-            raise QuorateError(f"{error}{await self._advice(path, specification, error.code)}", error.code) from None
-        return None if answer.get("unchanged") else str(answer["index"])
+            if error.code == NO_SUCH_TOPIC and not add:
+                error.args = (f"{error}; add the topic {path} first, or leave out add=False",)
+            elif error.code == EXISTS_MISMATCH:
+                error.args = (f'{error}; pass the type and properties of {path}, or add="if_missing"',)
+            raise
+
+    async def patch(
+        self,
+        path: str,
+        operations: Sequence[Mapping[str, Any]],
+        *,
+        if_version: str | None = ANY,
+        if_value: Any = ...,
+        lock: AnyLock | EllipsisType = ...,
+        condition: Condition | EllipsisType = ...,
+        idempotency_key: str | None = None,
+        timeout: float | None = None,
+    ) -> str | None:
+        """Applies all operations of a JSON Patch (RFC 6902) to a JSON topic, or none. The result is that of `set`."""
+        if not isinstance(operations, list | tuple):
+            raise TypeError('pass a list of operations, such as [{"op": "replace", "path": "/bid", "value": 1}]')
+        constraint = constraint_of(None, if_version, None, if_value, lock, condition)
+        command = {"patch_topic": {"path": path, "patch": plain(operations), "constraint": constraint}}
+        return _version_of(await self._write(keyed(command, idempotency_key), timeout))
 
     async def publish(
         self,
@@ -88,33 +93,6 @@ class Writing(Base):
         """Sends a message to the subscribers of a path, and returns its position. No topic is needed or changed."""
         message = {"path": path, **message_of(value, type, headers)}
         return str((await self._write(keyed({"publish": message}, idempotency_key), timeout))["index"])
-
-    async def _add_and_set(self, addition: Json, command: Json, timeout: float | None) -> Json:
-        """Sends both commands at once. A retry after error 302 would be applied after the program's later changes."""
-        self._session.check()
-        adding = self._session.outbox.submit(addition)
-        try:
-            return await self._write(command, timeout)
-        except QuorateError as error:
-            if "once" in addition:
-                refusal = adding.result().get("refused") if adding.done() else None
-                error.outcome_unknown |= not refusal or bool(refusal.get("outcome_unknown"))
-            if error.code == NO_SUCH_TOPIC and "refused" in adding.result():
-                raise error_of(adding.result()["refused"]) from None
-            raise
-        finally:
-            adding.cancel()
-
-    async def _advice(self, path: str, wanted: Json, code: int) -> str:
-        """How the topic differs from what was passed, if this client can read it."""
-        query = {"selector": f">{path.strip('/')}", "properties": True}
-        with suppress(QuorateError):
-            for row in (await self._session.read({"fetch": query}, EXPLANATION_S))["rows"]:
-                if row["type"] != wanted["type"]:
-                    return f': {path} has the type {row["type"]}, not {wanted["type"]}; pass type="{row["type"]}"'
-                if code == EXISTS_MISMATCH:
-                    return f': {path} has the properties {row.get("properties", {})}; pass them, or add="if_missing"'
-        return ""
 
     async def set_will(
         self, path: str, value: Any, *, delay: float, type: TopicType | None = None, timeout: float | None = None
@@ -137,6 +115,28 @@ class Writing(Base):
             count += int(answer["reply"]["removed"]["count"])
             if not (start := answer["reply"]["removed"].get("next")):
                 return count
+
+
+def update_of(
+    value: Any, type: TopicType | None, add: Adding, properties: Mapping[str, str] | None, if_missing: bool | None
+) -> Json:
+    """The fields that `set` and its step have in common."""
+    if add not in (True, False, "if_missing"):
+        raise ValueError(f'add is {add!r}, but must be True, False or "if_missing"')
+    typed = encode(value, type)
+    if not add:
+        if properties or if_missing:
+            raise ValueError("properties and if_missing are for adding a topic, but add is False")
+        return {"value": typed}
+    if not properties:
+        return {"value": typed, "add": {}}
+    if add == "if_missing":
+        return {"value": typed, "add": {"properties": dict(properties)}}
+    return {"value": typed, "specification": {"type": next(iter(typed)), "properties": dict(properties)}}
+
+
+def _version_of(answer: Json) -> str | None:
+    return None if answer.get("unchanged") else str(answer["index"])
 
 
 def message_of(value: Any, type: TopicType | None, headers: Mapping[str, str] | None) -> Json:

@@ -56,6 +56,7 @@ class Client(Resource[Async]):
 
     add = blocking(Async.add)
     set = blocking(Async.set)
+    patch = blocking(Async.patch)
     publish = blocking(Async.publish)
     remove = blocking(Async.remove)
     set_will = blocking(Async.set_will)
