@@ -7,6 +7,7 @@ import static tests.SubscriptionsTest.all;
 
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
@@ -24,8 +25,11 @@ import quorate.TopicType;
 
 class SlowListenersTest extends ClusterCase {
     private static final int VALUE_BYTES = 20_000;
-    /** Together, the values are three times as large as the queues of a client. */
-    private static final int COUNT = 640;
+    /** Together, the values are twice as large as the queues of a client. */
+    private static final int COUNT = 420;
+
+    /** So many values fit into what a node sends ahead, so the node itself skips none of them. */
+    private static final int GROUP = 20;
 
     private static final int QUEUED_MAX = (4 << 20) / VALUE_BYTES + 2;
 
@@ -34,14 +38,20 @@ class SlowListenersTest extends ClusterCase {
     @Test
     void valuesAreSkippedForAStalledListenerWhileOtherFeedsFlow() throws Exception {
         Client client = open(admin());
+        client.add("skipped/price", TopicType.STRING, Map.of("PUBLISH_VALUES_ONLY", "true"))
+                .join();
         var stalled = stalled(client, "?skipped/");
         var flowing = values(client, ">skipped/price");
-        for (int number = 0; number < COUNT; number++) {
-            client.set("skipped/price", text(number)).join();
-            client.publish("skipped/price", "\n" + number);
-            client.transact(List.of(Step.set("skipped/debit", number), Step.set("skipped/credit", number)));
-            assertEquals(text(number), next(flowing).asString());
-            assertEquals("\n" + number, next(flowing).asString());
+        for (int first = 0; first < COUNT; first += GROUP) {
+            for (int number = first; number < first + GROUP; number++) {
+                client.set("skipped/price", text(number));
+                client.publish("skipped/price", "\n" + number);
+                client.transact(List.of(Step.set("skipped/debit", number), Step.set("skipped/credit", number)));
+            }
+            for (int number = first; number < first + GROUP; number++) {
+                assertEquals(text(number), next(flowing).asString());
+                assertEquals("\n" + number, next(flowing).asString());
+            }
         }
         released.complete(true);
         long skipped = 0;
@@ -73,7 +83,14 @@ class SlowListenersTest extends ClusterCase {
     void whatMayNotBeSkippedWaitsInTheNodeBesideWrites(String reason) throws Exception {
         Client client = open(admin());
         String path = "kept/" + reason;
-        client.add(path, TopicType.STRING, reason.equals("topic") ? Map.of("CONFLATION", "off") : Map.of())
+        client.add(
+                        path,
+                        TopicType.STRING,
+                        Map.of(
+                                "PUBLISH_VALUES_ONLY",
+                                "true",
+                                "CONFLATION",
+                                reason.equals("topic") ? "off" : "conflate"))
                 .join();
         var stalled = stalled(client, path);
         var witness = values(client, path);
@@ -84,9 +101,11 @@ class SlowListenersTest extends ClusterCase {
                     .setConflation(SessionControl.Conflation.OFF)
                     .join();
         }
-        for (int number = 0; number < COUNT; number++) {
-            (reason.equals("messages") ? client.publish(path, text(number)) : client.set(path, text(number))).join();
-        }
+        all(
+                COUNT,
+                number -> reason.equals("messages")
+                        ? client.publish(path, text(number)).thenApply(Optional::of)
+                        : client.set(path, text(number)));
         // By now, the client would have skipped values.
         Thread.sleep(2_000);
         client.lock(path).join().close();
@@ -177,7 +196,6 @@ class SlowListenersTest extends ClusterCase {
         return events;
     }
 
-    /** The values have nothing in common, so the node sends no deltas. */
     private static String text(int number) {
         return "%05d".formatted(number).repeat(VALUE_BYTES / 5);
     }

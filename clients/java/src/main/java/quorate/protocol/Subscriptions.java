@@ -4,9 +4,11 @@ import static java.util.Objects.requireNonNull;
 
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -40,7 +42,7 @@ public final class Subscriptions {
     private final Set<Subscription> closing = new HashSet<>();
 
     private final Set<Subscription> openBatches = new LinkedHashSet<>();
-    private final Set<CompletableFuture<Answer>> unanswered = new HashSet<>();
+    private final Map<Deliveries.Change, CompletableFuture<Answer>> unanswered = new HashMap<>();
     private @Nullable Subscription replaying;
     /** The reset that tells the first subscription that it does not start where the program has asked. */
     private @Nullable Delivery missedStart;
@@ -187,7 +189,7 @@ public final class Subscriptions {
     /** The session has ended, and its selections with it. */
     void suspend() {
         isSuspended = true;
-        List.copyOf(unanswered).forEach(answer -> answer.cancel(false));
+        List.copyOf(unanswered.values()).forEach(answer -> answer.cancel(false));
         List.copyOf(closing).forEach(this::release);
         all.stream().filter(one -> one.selector != null).forEach(unsent::add);
     }
@@ -364,9 +366,9 @@ public final class Subscriptions {
         Deliveries deliveries = session.events.deliveries;
         var change = new Deliveries.Change(done);
         var answer = new CompletableFuture<Answer>();
-        unanswered.add(answer);
+        unanswered.put(change, answer);
         answer.whenComplete((accepted, error) -> {
-            unanswered.remove(answer);
+            unanswered.remove(change);
             if (!answer.isCancelled()) {
                 deliveries.decided(change, accepted);
                 if (error != null) {
