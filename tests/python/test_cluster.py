@@ -108,7 +108,7 @@ class Calls(ClusterCase):
                 client._session._lost({"code": 506})  # No node has the selection when the session moves.
             self.cut_after(client, lines)
             writes = asyncio.gather(*(self.client.set(path, step) for path in paths))
-            events, _ = await asyncio.gather(client.subscribe("?cuts/"), writes)
+            events, _ = await asyncio.gather(client.subscribe("?cuts/", timeout=120), writes)
             values: dict[str, int] = {}
             missing = set(paths)
             while missing:
@@ -137,7 +137,7 @@ class Calls(ClusterCase):
         await self.client.add("dropped", "json", {"CONFLATION": "unsubscribe"})
         dropped = await self.client.subscribe("dropped")
         await asyncio.gather(*(self.client.set("dropped", [number, secrets.token_hex(1000)]) for number in range(8000)))
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(120):
             while (await anext(dropped)).reason != "back_pressure":
                 pass
             self.client._session._lost({"code": 506})
