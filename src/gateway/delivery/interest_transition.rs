@@ -202,6 +202,19 @@ impl InterestTransition {
         self.notices.iter().filter(|notice| matches!(notice, Notice::Initial { .. })).count()
     }
 
+    /// Announces one more request of the client, if this change has its effect already: the session had the interest `after`
+    /// since an entry that includes the command at `index`. Nothing may have been written yet.
+    pub(crate) fn include(&mut self, request: u64, index: Index, after: &Interest) -> bool {
+        let is_included = request < BY_OTHERS
+            && index.entry() <= self.position.index.entry()
+            && *self.after == *after
+            && !self.is_by_others();
+        if is_included {
+            self.notices.insert(0, Notice::Initial { request, bulk: 0 });
+        }
+        is_included
+    }
+
     /// It belongs to a change that others have made.
     #[must_use]
     pub fn is_by_others(&self) -> bool {

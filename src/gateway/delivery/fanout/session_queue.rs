@@ -472,6 +472,12 @@ impl SessionQueue {
         self.switches.pop_back().map(|switch| *switch.transition)
     }
 
+    /// The change that [`Self::take_newest_transition`] would take.
+    pub(crate) fn mergeable_transition(&mut self) -> Option<&mut InterestTransition> {
+        let is_full = self.switches.len() >= TRANSITIONS_AHEAD_MAX;
+        self.switches.back_mut().filter(|_| is_full).map(|switch| &mut *switch.transition)
+    }
+
     /// Requests whose changes of interest are ahead.
     #[must_use]
     pub fn requests_ahead(&self) -> usize {

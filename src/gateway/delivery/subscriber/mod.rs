@@ -244,7 +244,9 @@ impl Subscriber {
             let announcement = InterestTransition::announcement(at, request);
             let switched = queue.switch(at.index.entry(), after, announcement);
             debug_assert!(switched, "the state is older than what was handed out");
-        } else {
+        } else if !queue.mergeable_transition().is_some_and(|it| it.include(request, index, &after))
+        {
+            // Merging anew for each request of a burst would take quadratic time.
             let view = self.context.hold(self.delivery.log(), view);
             follow(&mut queue, view, after, request, past, || self.next_bulk());
         }
