@@ -9,7 +9,7 @@ use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::protocol::command::ClientCommand;
 use quorate::protocol::delivery::UnsubscribeReason;
 use quorate::protocol::handshake::{CALLS, Hello, StartFrom};
-use quorate::protocol::read::requests::{CallAnswer, HandlerPurpose};
+use quorate::protocol::read::requests::{CallAnswer, HandlerPurpose, SessionCall};
 use quorate::protocol::record::Target;
 use quorate::protocol::{ClientMessage, ServerMessage};
 
@@ -368,7 +368,7 @@ async fn a_selection_returns_though_nobody_reads_its_many_values() {
     writer.close().await;
 }
 
-/// A handler that answers late is still told of as many selections as the node remembers.
+/// A handler that answers late is told of all selections. Those over the limit cost one more round through their session.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn selections_without_topics_cost_a_bounded_number_of_notifications() {
     const SELECTIONS: usize = 600;
@@ -388,15 +388,19 @@ async fn selections_without_topics_cost_a_bounded_number_of_notifications() {
     let selectors: Vec<_> = (0..SELECTIONS).map(|number| format!(">a/{number}")).collect();
     let selections = selectors.iter().map(|selector| client.select("s", selector));
     soon(futures::future::try_join_all(selections)).await.unwrap();
-    let mut notified = 0;
+    let (mut notified, mut told) = (0, std::collections::BTreeSet::new());
     // After the last one it is enough to wait for a moment.
-    let patience = |notified| if notified < NOTIFIED { PATIENCE } else { Duration::from_secs(1) };
-    while let Some(message) = handler.next_within(patience(notified)).await {
-        if let ServerMessage::Call { call, .. } = message {
+    let patience = |told| if told < SELECTIONS { PATIENCE } else { Duration::from_secs(1) };
+    while let Some(message) = handler.next_within(patience(told.len())).await {
+        if let ServerMessage::Call { call, asked } = message
+            && let SessionCall::MissingTopics(missing) = asked
+        {
             notified += 1;
+            told.insert(missing.selector);
             let answer = CallAnswer::Received;
             handler.send(&ClientMessage::CallAnswer { call, answer }).await;
         }
     }
-    assert_eq!(notified, NOTIFIED);
+    assert_eq!(told.len(), SELECTIONS);
+    assert!(notified <= NOTIFIED + SELECTIONS, "{notified}");
 }

@@ -20,19 +20,21 @@ use quorate_domain::selector::Selector;
 use quorate_domain::session::filter::FilteredSession;
 use quorate_domain::session::handlers::HandlerKind;
 use quorate_domain::session::record::Session;
-use quorate_protocol::read::requests::{MissingTopics, SessionCall};
+use quorate_protocol::read::requests::{CallAnswer, MissingTopics, SessionCall};
 use quorate_runtime::memory::Holder;
 
 /// How long the handlers may take to receive all notifications of a selection.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after which a handler with too many unanswered calls is tried again.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
+/// The same for a handler that rejects a notification, because its program has not read the earlier ones.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
 /// The sessions whose postponed notifications are sent at the same time.
 const POSTPONED_AT_ONCE: usize = 16;
 /// The pause before postponed notifications are sent. A burst of selections ends meanwhile, and handlers add topics.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The sessions with selections of which a handler could not be told at once. Their selections are in the state, so each
+/// The sessions with selections of which a handler could not be notified at once. Their selections are in the state, so each
 /// takes one entry here, however many it has.
 #[derive(Debug, Default)]
 pub(crate) struct Postponed {
@@ -167,7 +169,7 @@ pub(super) async fn is_missing(context: &GatewayContext, selector: &Selector) ->
     }
 }
 
-/// Tells the handler of `prefix`, and waits for room in its mailbox until `deadline`.
+/// Tells the handler of `prefix`, and waits for it to have room until `deadline`.
 pub(super) async fn notify_of(
     context: &Arc<GatewayContext>,
     session: SessionId,
@@ -193,11 +195,15 @@ pub(super) async fn notify_of(
     let (kind, sender, spread) = (HandlerKind::MissingTopics, session, false);
     loop {
         let handler = PathCall { kind, path: prefix, sender, spread, call: &call };
-        let handled = to_handler(context, handler, deadline).await;
-        // Many clients select at once.
-        let again = context.clock.now() + BUSY_PAUSE;
-        if !matches!(handled, Handled::Busy) || again >= deadline {
-            return handled;
+        let pause = match to_handler(context, handler, deadline).await {
+            // Many clients select at once.
+            Handled::Busy => BUSY_PAUSE,
+            Handled::Answered(CallAnswer::Rejected(_)) => FULL_PAUSE,
+            handled => return handled,
+        };
+        let again = context.clock.now() + pause;
+        if again >= deadline {
+            return Handled::Busy;
         }
         tokio::time::sleep_until(again).await;
     }

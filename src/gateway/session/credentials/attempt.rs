@@ -44,7 +44,7 @@ struct Attempt<'a> {
     proposed: &'a BTreeMap<String, String>,
 }
 
-/// A handler that might have allowed the client, but could not be heard. The client can try again.
+/// A handler that might have allowed the client, but is absent or silent. The client can try again.
 struct Unheard<'a> {
     handler: &'a str,
     is_connected: bool,
