@@ -273,10 +273,12 @@ def main(program: str, scratch: str, port: str) -> None:
         cluster.run("topics", "set", "past/bell", "quiet", "--add", "string")
         cluster.run("topics", "set", "past/bell", "loud", "--header", "unit=words")
         token = cluster.run("security", "add-token", "admin").strip()
-        cluster.run("security", "apply", "-", stdin='set authentication handlers ["system" "staff"]')
         cluster.run("queues", "put", "js-mail", "--select", "?js-mail//")
         for client in [served, *map(str, records(Path(HERE), "quorate-*.mjs"))]:
             for application in PROGRAMS:
+                # While a listed handler is away, a wrong password is retried instead of refused.
+                handlers = '"system" "staff"' if application == "services.mjs" else '"system"'
+                cluster.run("security", "apply", "-", stdin=f"set authentication handlers [{handlers}]")
                 works, steps = javascript(cluster, application, client, token)
                 count += steps
                 if not works:
