@@ -109,7 +109,7 @@ public final class Quorate {
 
     /**
      * Converts the JSON values that the client writes and reads with this mapper, which is not changed. The default
-     * mapper knows {@code java.time} and {@code Optional}, keeps the digits of decimals, and ignores unknown fields.
+     * mapper knows {@code java.time} and {@code Optional}, and ignores unknown fields.
      */
     public Quorate mapper(ObjectMapper own) {
         String format = own.getFactory().getFormatName();

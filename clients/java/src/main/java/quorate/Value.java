@@ -12,7 +12,6 @@ import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.SerializationFeature;
-import com.fasterxml.jackson.databind.cfg.JsonNodeFeature;
 import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.databind.util.RawValue;
 import com.fasterxml.jackson.datatype.jdk8.Jdk8Module;
@@ -34,12 +33,9 @@ public final class Value {
             .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS)
             .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
             .disable(DeserializationFeature.ADJUST_DATES_TO_CONTEXT_TIME_ZONE)
-            .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
-            .disable(JsonNodeFeature.STRIP_TRAILING_BIGDECIMAL_ZEROES)
             .build();
 
     private static final Set<Class<?>> INTEGERS = Set.of(Long.class, long.class, Integer.class, int.class);
-    private static final Set<Class<?>> FRACTIONS = Set.of(Double.class, double.class, Float.class, float.class);
 
     private final ObjectMapper mapper;
     private final TopicType type;
@@ -144,7 +140,7 @@ public final class Value {
                 : this.<Long>read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(Long.class));
     }
 
-    /** Returns a number of any type. A decimal number is rounded to the nearest double, but an int64 must fit. */
+    /** Returns a number of any type. */
     public double asDouble() {
         return this.<Double>read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(Double.class));
     }
@@ -189,26 +185,14 @@ public final class Value {
         }
     }
 
-    /** Scalars convert as in a node: numbers if nothing is lost, but never text and numbers. */
+    /** Jackson would refuse a whole number that is written like {@code 100.0}. */
     private String textFor(JavaType target) {
-        Class<?> wanted = target.getRawClass();
-        boolean isText = json.startsWith("\"") && (type == TopicType.STRING || type == TopicType.JSON);
-        boolean isNumber = type == TopicType.DOUBLE || OrderedJson.isNumber(json);
-        if (wanted == String.class && !isText) {
-            throw misfit(target, "it is not text; asJson() returns the text of any value", null);
-        }
-        if ((INTEGERS.contains(wanted) || FRACTIONS.contains(wanted)) && !isNumber) {
-            throw misfit(target, "it is not a number", null);
-        }
-        if (FRACTIONS.contains(wanted)
-                && type == TopicType.INT64
-                && new BigDecimal(Double.parseDouble(json)).compareTo(new BigDecimal(json)) != 0) {
-            throw misfit(target, "the number would be rounded; use asLong()", null);
-        }
-        return INTEGERS.contains(wanted) ? Long.toString(new BigDecimal(json).longValueExact()) : json;
+        return INTEGERS.contains(target.getRawClass()) && OrderedJson.isNumber(json)
+                ? Long.toString(new BigDecimal(json).longValueExact())
+                : json;
     }
 
-    private IllegalStateException misfit(JavaType target, String reason, @Nullable Throwable cause) {
+    private IllegalStateException misfit(JavaType target, String reason, Throwable cause) {
         return new IllegalStateException(
                 "cannot read the " + type + " value as " + target.toCanonical() + ": " + reason, cause);
     }

@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.annotation.JsonTypeInfo;
 import com.fasterxml.jackson.core.type.TypeReference;
-import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.PropertyNamingStrategies;
 import com.fasterxml.jackson.databind.SerializationFeature;
@@ -131,9 +130,7 @@ class MapperTest extends ClusterCase {
                 """,
                 value.asJson());
         assertEquals(List.of(bet), value.as(new TypeReference<List<Bet>>() {}));
-        Value exact = Value.json("{\"a\":2.10,\"b\":0.12345678901234567890123}");
-        assertEquals(exact, Value.of(exact.as(Map.class)));
-        assertEquals(exact, Value.of(exact.as(JsonNode.class)));
+        assertEquals(Map.of("a", 2.1), Value.json("{\"a\":2.10}").as(Map.class));
     }
 
     @Test
@@ -143,15 +140,14 @@ class MapperTest extends ClusterCase {
             assertEquals(100, hundred.asLong());
             assertEquals(100, hundred.as(Integer.class));
             assertEquals(100.0, hundred.asDouble());
-            assertThrows(IllegalStateException.class, hundred::asString);
         }
         assertTrue(Double.isNaN(Value.of(Double.NaN).asDouble()));
-        for (Value misfit : List.of(
-                Value.of(1.5), Value.of("100"), Value.of(Double.NaN), Value.json("1e999999999"), Value.of(true))) {
+        for (Value misfit : List.of(Value.of(1.5), Value.of(Double.NaN), Value.json("1e999999999"), Value.of(true))) {
             assertThrows(IllegalStateException.class, misfit::asLong);
         }
-        assertThrows(IllegalStateException.class, Value.of("1.5")::asDouble);
-        assertThrows(IllegalStateException.class, Value.of(Long.MAX_VALUE)::asDouble);
+        assertEquals("100", Value.of(100).asString());
+        assertEquals(100, Value.of("100").asLong());
+        assertEquals(1.5, Value.of("1.5").asDouble());
         assertThrows(IllegalStateException.class, () -> Value.of(1L << 40).as(Integer.class));
     }
 
