@@ -383,7 +383,7 @@ pub(super) async fn patch(
             Some(ErrorCode::Undecodable | ErrorCode::FeatureLevel) => {
                 patch_here(client, &path, &operations).await
             }
-            _ => Ok(answered?),
+            _ => answered.map_err(Into::into),
         }
         .with_context(|| format!("cannot patch {path}"))
     };

@@ -312,6 +312,7 @@ impl Client {
     /// # Errors
     /// Returns a [`RequestError`] if the request fails.
     pub async fn select(&self, scope: &str, selector: &str) -> Result<(), RequestError> {
+        crate::wildcards::check(selector)?;
         self.selection(scope, selector, true).await
     }
 
