@@ -68,7 +68,7 @@ pub(crate) fn convert(from: TopicType, bytes: Option<&[u8]>, to: TopicType) -> O
     }
 }
 
-/// The `double` that a JSON number stands for, if it has all the digits that the number has.
+/// The `double` that a JSON number represents, if it has all the digits that the number has.
 fn exact_double(text: &str) -> Option<f64> {
     let written = Digits::of(text).filter(|it| it.digits.len() <= DOUBLE_DIGITS_MAX)?;
     let number: f64 = text.parse().ok()?;

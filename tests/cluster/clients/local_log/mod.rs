@@ -5,4 +5,5 @@ mod disk;
 mod quotas;
 mod rights;
 mod sessions;
+mod values;
 mod work;

@@ -67,7 +67,7 @@ fn a_bootstrap_names_directories_from_version_2_on_and_a_level_from_version_3_on
 
 #[test]
 fn messages_subscriptions_and_wills_name_limits_and_removals_in_later_versions() {
-    for topic in [TopicAction::Add { topics_max: 9 }, TopicAction::Remove] {
+    for topic in [TopicAction::Add { topics_max: 9 }, TopicAction::Remove, TopicAction::Convert] {
         golden_of_version_2(&Command::PublishMessage(PublishMessage {
             topic,
             ..PublishMessage::sample()

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use quorate_domain::command::{
-    AddTopic, Command, DetachSession, OpenStream, PublishWill, RemoveTopics, SetTopic, SetWill,
-    Update,
+    AddTopic, Command, DetachSession, OpenStream, PatchTopic, PublishWill, RemoveTopics, SetTopic,
+    SetWill, Update,
 };
 use quorate_domain::constraint::Constraint;
 use quorate_domain::machine::Machine;
@@ -14,7 +14,7 @@ use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::update_options::UpdateOptions;
 
 use super::providers::apply;
-use crate::machine::fixture::{Fixture, ONE, path, plain, string, update, with};
+use crate::machine::fixture::{Fixture, ONE, json, path, plain, set, string, update, with};
 
 const FULL: Outcome = Outcome::Rejected(Rejection::QuotaExceeded);
 
@@ -53,6 +53,17 @@ fn usage(fixture: &Fixture, branch: &str) -> (usize, usize) {
     let all = fixture.machine.topics().iter();
     let own: Vec<&Topic> = all.filter(|topic| topic.info().path.is_in_branch(&branch)).collect();
     (own.len(), own.iter().map(|topic| topic.bytes()).sum())
+}
+
+#[test]
+fn a_short_patch_cannot_enlarge_a_value_beyond_the_quota() {
+    let mut fixture = limited("100 KiB");
+    fixture.add("d/a", plain(TopicType::Json));
+    let value = json(&format!("[\"{}\"]", "x".repeat(60_000)));
+    assert!(!fixture.send(ONE, set("d/a", value)).0.is_rejected());
+    let patch = r#"[{"op":"copy","from":"/0","path":"/-"}]"#.into();
+    let copy = PatchTopic { path: path("d/a"), constraint: Constraint::unconstrained(), patch };
+    assert_eq!(fixture.send(ONE, Command::PatchTopic(copy)).0, FULL);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod open_stream;
 mod open_topic;
 mod put_branch_mapping;
 mod set_by_path;
+mod set_or_add;
 mod set_topic;
 mod topic_line;
 mod transact;

@@ -10,7 +10,7 @@ use quorate_domain::command::entry::Payload;
 use quorate_domain::command::step::{Step, StepAction};
 use quorate_domain::command::{
     AddMember, AddTopic, Command, NodeStarted, OpenSession, PublishMessage, RemoveTopics,
-    SetByPath, TopicAction, Transact, Update,
+    SetByPath, SetOrAdd, TopicAction, Transact, Update,
 };
 use quorate_domain::constraint::Constraint;
 use quorate_domain::effect::{ChangedSession, CloseReason, Effect, SessionChange};
@@ -126,6 +126,19 @@ fn of_commands(commands: impl IntoIterator<Item = Command>) -> Applied {
     Applied::of([open].into_iter().chain((1..).map(origin).zip(commands)).map(entry).collect())
 }
 
+fn at_newest_level(commands: impl IntoIterator<Item = Command>) -> Applied {
+    let mut entries = of_commands(commands).entries;
+    let member = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
+    let of_cluster =
+        |command: Command| Proposal { origin: Origin::default(), command: command.encode() };
+    entries[0].proposals.push(of_cluster(Command::AddMember(member)));
+    let node =
+        Applied::of(entries.clone()).machine.configuration().members().named("n1").unwrap().0;
+    let started = NodeStarted { node, incarnation: 1, feature_level: FeatureLevel::NEWEST };
+    entries[0].proposals.push(of_cluster(Command::NodeStarted(started)));
+    Applied::of(entries)
+}
+
 fn path() -> TopicPath {
     TopicPath::parse("a").unwrap()
 }
@@ -188,17 +201,7 @@ fn the_long_values_of_a_transaction_are_taken_from_the_log() {
             StepAction::Set { specification: Some(Specification::plain(TopicType::String)), value };
         Step { path: TopicPath::parse(name).unwrap(), constraint: Constraint::no_topic(), action }
     });
-    let mut entries =
-        of_commands([Command::Transact(Transact::new(steps.into()).unwrap())]).entries;
-    let member = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
-    let of_cluster =
-        |command: Command| Proposal { origin: Origin::default(), command: command.encode() };
-    entries[0].proposals.push(of_cluster(Command::AddMember(member)));
-    let node =
-        Applied::of(entries.clone()).machine.configuration().members().named("n1").unwrap().0;
-    let started = NodeStarted { node, incarnation: 1, feature_level: FeatureLevel::NEWEST };
-    entries[0].proposals.push(of_cluster(Command::NodeStarted(started)));
-    let applied = Applied::of(entries);
+    let applied = at_newest_level([Command::Transact(Transact::new(steps.into()).unwrap())]);
     assert_eq!(applied.machine.topics().len(), 3);
     let outline = applied.open(&applied.written(100), applied.end());
     assert_eq!(applied.lacking(&outline), [0; 0]);
@@ -241,6 +244,47 @@ fn updates_take_no_space() {
         outline.files_bytes()
     };
     assert_eq!(bytes(1_000), bytes(0));
+}
+
+#[test]
+fn converted_values_take_no_space_and_payloads_keep_their_bytes() {
+    let json = |number: u64| TypedValue {
+        value_type: TopicType::Json,
+        bytes: Some(format!("\"{number}\"").into()),
+    };
+    let options = UpdateOptions::default;
+    let message = |number, topic| {
+        let update = SetByPath { path: path(), value: json(number) };
+        Command::PublishMessage(PublishMessage {
+            update,
+            options: options(),
+            number: None,
+            is_will: false,
+            topic,
+        })
+    };
+    let writes = |number| {
+        let (specification, constraint) = (None, Constraint::unconstrained());
+        let set = SetOrAdd {
+            path: path(),
+            specification,
+            constraint,
+            value: json(number),
+            options: options(),
+        };
+        [
+            Command::SetOrAdd(set),
+            message(number + 1, TopicAction::Convert),
+            message(number, TopicAction::Keep),
+        ]
+    };
+    let bytes = |rounds| {
+        let applied = at_newest_level([add()].into_iter().chain((0..rounds).flat_map(writes)));
+        let outline = applied.open(&applied.written(u64::MAX), applied.end());
+        assert_eq!(applied.lacking(&outline), [0; 0]);
+        outline.files_bytes()
+    };
+    assert_eq!(bytes(100), bytes(0));
 }
 
 #[test]
