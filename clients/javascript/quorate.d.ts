@@ -90,9 +90,9 @@ export interface UnsubscribedEvent {
 export interface SessionEvents {
   /** The current values of what was selected last have arrived. */
   initial: { position: Position };
-  /** No node serves the session at present. */
+  /** No node serves the session at present: the connection is lost, or its node has no quorum or no disk space. */
   disconnected: object;
-  /** Another connection serves it. `continuous` or `reset` follows if topics are selected. */
+  /** A node serves it again. On a new connection, `continuous` or `reset` follows if topics are selected. */
   reconnected: { node: string };
   /** No event is missing. */
   continuous: { position: Position };
@@ -108,7 +108,10 @@ export interface SessionEvents {
   sessionRenewed: { previous: string };
   /** A lock has ended with its scope: the session or the connection. It is not acquired again. */
   lockLost: { lock: Lock };
-  /** The new session was refused a subscription or a handler, which `command` shows in the form of the protocol. */
+  /**
+   * The new session was refused a subscription, a handler or its will, which `command` shows in the form of the protocol.
+   * A missing permission is reported only after 30 s of further attempts.
+   */
   registrationLost: { command: object; error: QuorateError };
   /** The session has a new token from the `token` function. */
   renewed: object;
@@ -197,7 +200,7 @@ export interface SeriesUpdate extends SeriesPage {
 }
 
 export interface SeriesWatch {
-  /** Adds earlier events, by default as many as `last`. */
+  /** Adds earlier events, by default as many as `last`. Fails with `Deadline` (506) after the session's `timeout`. */
   loadOlder(count?: number): Promise<void>;
   close(): void;
 }

@@ -714,6 +714,24 @@ describe('client', { concurrency: true }, () => {
     await session.close();
   });
 
+  test('a suspended session is reported as disconnected, and keeps the locks of its connection', () =>
+    withSession(async (session, link) => {
+      const seen = [];
+      for (const type of ['disconnected', 'reconnected', 'lockLost']) session.addEventListener(type, ({ node }) => seen.push(node ?? type));
+      const locking = session.exclusiveWriter('a');
+      await link.lines.next('the command');
+      link.send({ n: 1, index: '3.0', reply: { lock: { sequence: '3.0' } } });
+      const { r } = await link.lines.next('the query');
+      link.send({ r, reply: { index: '3.0', answer: { lock: { sequence: '3.0' } } } });
+      await locking;
+      const suspended = { suspended: { code: 503, retry_ms: 500 } };
+      link.send(suspended, suspended, { resumed: true });
+      await until(() => seen.includes('n1'));
+      assert.deepEqual(seen, ['disconnected', 'n1']);
+      link.cut();
+      await until(() => seen.includes('lockLost'));
+    }));
+
   test('a node that is not left learns what was handled meanwhile', async () => {
     const [one, two] = [await FakeNode.start(), await FakeNode.start()];
     const connecting = connect(one.url);

@@ -52,7 +52,7 @@ export class Session extends EventTarget {
   /** @type {Own.Notify} */
   #notify(event, isRead) {
     const { type, ...facts } = event;
-    if (type === 'disconnected' || type === 'reconnected') this.#locks.lose('connection');
+    if ((type === 'disconnected' || type === 'reconnected') && !this.#channel.link?.isPaused) this.#locks.lose('connection');
     if (type === 'sessionRenewed') this.#keepRenewing();
     if (type === 'sessionLost') {
       this.#renewal?.stop();

@@ -11,9 +11,13 @@ export function checked(text) {
   return text;
 }
 
+/** A whole JSON value, to write or to compare with, that may be an integer between 2^53 and 2^63. */
+const LARGE_INTEGER = /("value":\{"json":|"pointer":"","operator":"is","value":)(-?\d{16,19})(?=\})/g;
+
 /** @param {object} command */
 export function lineOf(command) {
-  const text = JSON.stringify(command);
+  // JSON.stringify ends such an integer with zeros, which an int64 topic would store as another number.
+  const text = JSON.stringify(command).replace(LARGE_INTEGER, (_, start, digits) => `${start}${BigInt(Number(digits))}`);
   if (text.length > VALUE_BYTES_MAX / 3 && valueBytes(command) > VALUE_BYTES_MAX) throw new QuorateError(308);
   // JSON.stringify drops the sign of zero, which `encode` has made a text.
   return checked(text.replace(/^((?:\{"once":\{"command":)?\{"\w+":\{"value":\{"double":)"-0"/, '$1-0.0'));

@@ -73,3 +73,34 @@ test('ending an unread loop releases the events', async (t) => {
   await loop.return();
   await until(() => called.length === COUNT);
 });
+
+test('a subscription is loaded although its caller does not read the loop', async (t) => {
+  const session = await open(t);
+  await session.set('detail', 7);
+  const { loop, called } = await stall(session, 'awaiting', (value) => session.publish('awaiting', value));
+  await until(() => called.length > COUNT / 3);
+  const calls = [];
+  session.on('detail', (_, value) => calls.push(value), assert.ifError, () => calls.push('loaded'));
+  await until(() => `${calls}` === '7,loaded');
+  assert.deepEqual(numbersOf(await drain(loop)), NUMBERS);
+});
+
+for (const isRemovedAtOnce of [true, false]) {
+  test(`unread values count when their topics are removed ${isRemovedAtOnce ? 'at once' : 'after a compaction'}`, async (t) => {
+    const session = await open(t);
+    const branch = `brief-${isRemovedAtOnce}`;
+    const { loop, called } = await stall(session, branch, async (value) => {
+      await session.set(`${branch}/${value.number}`, value);
+      if (isRemovedAtOnce) await session.remove(`${branch}/${value.number}`);
+    });
+    if (!isRemovedAtOnce) {
+      await until(() => called.length === COUNT);
+      await session.remove(`?${branch}//`);
+    }
+    await session.publish(branch, { number: COUNT });
+    await pause(3_000);
+    assert.ok(!called.includes(COUNT));
+    await loop.return();
+    await until(() => called.includes(COUNT));
+  });
+}

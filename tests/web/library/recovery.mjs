@@ -92,7 +92,8 @@ test('a new session reports what it is refused, and never belongs to another use
   await expire(session);
   applyRules('set "RENEWER" path "renewer" permissions []');
   relay.cut();
-  await until(() => `${refusals}` === '401');
+  await nextEvent(session, 'registrationLost');
+  assert.deepEqual(refusals, [401]);
 
   await expire(session);
   principal = 'admin';
@@ -100,6 +101,45 @@ test('a new session reports what it is refused, and never belongs to another use
   relay.cut();
   await assert.rejects(write, { name: 'UserChanged' });
   assert.deepEqual(await admin.fetch('switched'), []);
+});
+
+test('a new session gets its registrations when its role arrives late, except those that were given up', async (t) => {
+  const { relay, admin, expire, options } = await behindRelay(t);
+  applyRules(`add principal "desk" "desk-password" []
+    set "DESK" path "desk" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC]
+    set "DESK" permissions [REGISTER_HANDLER]`);
+  for (const name of ['shown', 'closed', 'wide/shown', 'wide/hidden', 'link']) await admin.set(`desk/${name}`, 1);
+  const session = await open(t, { ...options, principal: 'desk', password: 'desk-password' });
+  const grant = () => admin.changeSessions(session.id, { addRoles: ['DESK'] });
+  await grant();
+  const shown = {};
+  const off = session.on('desk/closed', () => {});
+  await session.select('?desk/wide/');
+  await session.deselect('desk/wide/hidden');
+  await new Promise((resolve, reject) => session.on('desk/shown', (path, value) => (shown[path] = value), reject, resolve));
+  await session.handleRequests('desk/double', (number) => 2 * number);
+  const closed = await session.handleRequests('desk/closed', () => 0);
+  await session.setWill('desk/link', 0, { delay: 0 });
+  session.addEventListener('registrationLost', ({ error }) => assert.ifError(error));
+
+  // The second renewal interrupts the attempts of the first.
+  for (let renewals = 0; renewals < 2; renewals += 1) {
+    await expire(session);
+    relay.cut();
+    await nextEvent(session, 'sessionRenewed');
+    await until(() => shown['desk/shown'] === undefined);
+  }
+  off();
+  await closed.close();
+  await admin.transact([{ set: 'desk/shown', value: 2 }, { set: 'desk/link', value: 1 }]);
+  await grant();
+  await until(async () => shown['desk/shown'] === 2 && (await admin.request('desk/double', 4).catch(() => 0)) === 8);
+  await assert.rejects(admin.request('desk/closed', 4), { name: 'NoHandler' });
+  await new Promise((resolve, reject) => session.on('desk/none', () => {}, reject, resolve));
+  const { value: known } = await session.batches().next();
+  assert.deepEqual(known.filter(({ type }) => type === 'value').map(({ path }) => path).sort(), ['desk/shown', 'desk/wide/shown']);
+  await expire(session);
+  await until(async () => (await admin.get('desk/link')).value === 0);
 });
 
 test('an authentication handler and a waiting lock continue in the new session', async (t) => {

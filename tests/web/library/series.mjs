@@ -107,6 +107,40 @@ test('conditions decide about a write', async (t) => {
   assert.deepEqual(await session.fetch('guarded/none'), []);
 });
 
+test('a comparison holds for a topic of any type', async (t) => {
+  const session = await open(t);
+  for (const [type, value] of [['int64', 5], ['double', 5], ['string', '5'], ['json', 5]]) {
+    const path = `compared/${type}`;
+    await session.set(path, value, { type });
+    for (const condition of [{ less: 5.5 }, { greater: 4 }, { equal: value }, { notEqual: 6 }, { notEqual: null }, { is: value }]) {
+      await session.set(path, value, { condition });
+      await session.transact([{ check: path, condition }]);
+    }
+    await assert.rejects(session.set(path, value, { condition: { less: 5 } }), { code: 306 });
+  }
+  for (const value of [true, null, 'text']) {
+    await session.set('compared/json', value);
+    await session.transact([{ check: 'compared/json', condition: { equal: value } }]);
+  }
+});
+
+test('loading older events has a time limit, after which the watch continues', async (t) => {
+  const { relay, admin, options } = await behindRelay(t);
+  const session = await open(t, { ...options, reconnectTimeout: 60_000, timeout: 2_000 });
+  await admin.add('limited', SERIES);
+  await fill(admin, 'limited', 0, 2);
+  let update = { events: [] };
+  const watch = session.watchSeries('limited', (next) => (update = next), { last: 1 });
+  await until(() => update.more);
+  relay.isFrozen = true;
+  await Promise.all([watch.loadOlder(), watch.loadOlder()].map((load) => assert.rejects(load, { name: 'Deadline' })));
+  relay.cut();
+  await fill(admin, 'limited', 2, 3);
+  await until(() => `${valuesOf(update)}` === '1,2');
+  await watch.loadOlder();
+  assert.deepEqual(valuesOf(update), [0, 1, 2]);
+});
+
 test('an unknown option and a large value have their own errors', async (t) => {
   const session = await open(t);
   await assert.rejects(session.set('warned', 1, { transient: true }), /"transient"; use publish/);

@@ -18,6 +18,16 @@ test('a plain write adds a missing topic, and an existing one keeps its type', a
   await assert.rejects(session.transact([{ set: 'plain/count', value: 4n, properties: { CONFLATION: 'always' } }]), { code: 302 });
 });
 
+test('a number beyond 2^53 keeps its exact value', async (t) => {
+  const session = await open(t);
+  for (const [type, expected] of [['int64', 2n ** 60n], ['double', 2 ** 60], ['json', 2 ** 60]]) {
+    await session.add(`exact/${type}`, { type });
+    await session.set(`exact/${type}`, -(2 ** 60));
+    await session.transact([{ set: `exact/${type}`, value: 2 ** 60, ifValue: -(2 ** 60) }]);
+    assert.equal((await session.get(`exact/${type}`)).value, expected);
+  }
+});
+
 test('a session that may not add topics sets those that exist', async (t) => {
   applyRules('add principal "updater" "updater-password" ["UPDATER"]\nset "UPDATER" path "updated" permissions [UPDATE_TOPIC]');
   await (await open(t)).add('updated/there');

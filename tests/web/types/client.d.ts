@@ -243,6 +243,7 @@ declare global {
     type Channel = import('../../../clients/javascript/src/connection/channel.mjs').Channel;
     type Connection = import('../../../clients/javascript/src/connection/connection.mjs').Connection;
     type Reads = import('../../../clients/javascript/src/connection/reads.mjs').Reads;
+    type Registrations = import('../../../clients/javascript/src/connection/registrations.mjs').Registrations;
     type Deliveries = import('../../../clients/javascript/src/topics/deliveries.mjs').Deliveries;
     type Loop = import('../../../clients/javascript/src/topics/loop.mjs').Loop;
     type Locks = import('../../../clients/javascript/src/services/locks.mjs').Locks;
@@ -284,6 +285,8 @@ declare global {
       until?: Position;
       base?: { version: Position; bytes: Uint8Array };
       newest?: Declared.ValueEvent;
+      /** The session is no longer subscribed to it, or has had a reset since. */
+      hasEnded?: boolean;
     }
 
     /** An unfinished change of selections. */
@@ -325,7 +328,7 @@ declare global {
       isSkippable?: boolean;
     }
 
-    type Queued = Cost & { event: Api.Event; bytes: number };
+    type Queued = Cost & { event: Api.Event; bytes: number; waived?: number };
 
     interface QueueEntry {
       parts: Queued[];
@@ -343,10 +346,13 @@ declare global {
       timeout?: number;
       /** Called if a renewed session is refused this registration. */
       lost?(error: Api.Error): void;
+      /** It repeats a registration of an earlier session. */
+      isRestoring?: boolean;
     }
 
     interface Registered extends Pick<Sequels, 'lost'> {
       command: Wire.Command;
+      group: string;
       selector: string;
       select: boolean;
     }

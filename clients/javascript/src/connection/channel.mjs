@@ -143,9 +143,15 @@ export class Channel {
       };
       clearTimeout(link.suspicion);
       link.suspicion = setTimeout(suspect, code === 505 ? 0 : wait);
+      // With 505, the node goes on serving the session until it has moved.
+      if (link.isPaused || code === 505) return;
+      link.isPaused = true;
+      this.subscriptions.emit({ type: 'disconnected' });
     } else if (line.resumed) {
       clearTimeout(link.suspicion);
       link.isSuspended = false;
+      if (link.isPaused) this.subscriptions.emit({ type: 'reconnected', node: link.node });
+      link.isPaused = false;
       this.commands.continue();
     } else if (line.close) {
       this.lose(link);
@@ -292,6 +298,7 @@ export class Channel {
     before?.close();
     this.search.found(connection.url);
     connection.limits = welcome.limits;
+    connection.node = welcome.node;
     this.search.learn(welcome.nodes);
     [this.id, this.#cluster] = [welcome.session, welcome.cluster];
     this.#secrets = resume ? [welcome.secret, resume.secret] : [welcome.secret];

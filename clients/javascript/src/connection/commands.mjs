@@ -4,7 +4,8 @@ import { QuorateError, errorOf, unanswered } from '../errors.mjs';
 import { later } from '../positions.mjs';
 import { DELAY_MS_MAX, within } from '../time.mjs';
 import { lineOf } from '../values.mjs';
-import { Registrations } from './registrations.mjs';
+import { Registrations, groupOf } from './registrations.mjs';
+import { Restoration } from './restoration.mjs';
 
 const ACKED_STEP = 64;
 
@@ -36,6 +37,8 @@ export class Commands {
   /** Queued commands that must not be sent yet. @type {Set<Own.Entry>} */
   #reserved = new Set();
   #registrations;
+  /** @type {Restoration | undefined} */
+  #restoration;
   #timeout;
 
   /** @param {Own.Channel} channel @param {Own.Deliveries} deliveries @param {Own.Options} options */
@@ -115,8 +118,8 @@ export class Commands {
   }
 
   /** @param {Wire.Command} command @param {Own.Sequels} sequels */
-  #entryOf(command, { next, lost, timeout = this.#timeout } = {}) {
-    const entry = /** @type {Own.Entry} */ ({ text: lineOf(command), next, lost });
+  #entryOf(command, { timeout = this.#timeout, ...sequels } = {}) {
+    const entry = /** @type {Own.Entry} */ ({ text: lineOf(command), ...sequels });
     entry.answer = new Promise((resolve, reject) => Object.assign(entry, { resolve, reject }));
     if (timeout <= DELAY_MS_MAX) {
       const timer = setTimeout(() => this.#expire(entry), timeout);
@@ -180,7 +183,11 @@ export class Commands {
     entry.number = this.#next;
     this.#next += 1;
     this.#commands.set(entry.number, entry);
-    if (isSelection(entry)) this.#deliveries.changing(entry.number);
+    if (isSelection(entry)) {
+      this.#deliveries.changing(entry.number);
+      // Events that are held back would keep its initial values away.
+      queueMicrotask(() => this.#channel.subscriptions.proceed());
+    }
     return true;
   }
 
@@ -246,20 +253,20 @@ export class Commands {
       // A refused write must not be repeated after a later one that may have been applied.
       const isOvertaken = entry.refused && this.#commands.size > 0 && !isSessionBound(entry);
       if (isOvertaken) entry.reject(unanswered(error, Boolean(entry.isPartlyApplied)));
-      return !isUnknown && !isOvertaken;
-    });
-    const registrations = (this.#registrations?.drain() ?? []).map(({ command, lost }) => {
-      const entry = this.prepare(command, { timeout: Infinity, lost });
-      entry.answer.catch((refusal) => {
-        if (!this.#channel.isOpen) return;
-        this.#channel.subscriptions.emit({ type: 'registrationLost', command, error: refusal });
-        lost?.(refusal);
-      });
-      return entry;
+      return !isUnknown && !isOvertaken && !entry.isRestoring;
     });
     this.#commands.clear();
     this.#next = 1;
-    this.#requeue([...registrations, ...waiting]);
+    this.#requeue([]);
+    this.#restoration?.stop();
+    this.#restoration = this.#registrations && new Restoration(this.#channel, this.#registrations);
+    this.#restoration?.run();
+    this.#requeue([...this.#unsent, ...waiting]);
+  }
+
+  /** The groups of registrations for which a command is unanswered. */
+  get changingGroups() {
+    return new Set(this.unfinished.filter(isSessionBound).map(({ text }) => groupOf(JSON.parse(text))));
   }
 
   get selections() {
@@ -294,7 +301,7 @@ export class Commands {
     this.#deliveries.answered(number, refused ? undefined : index);
     entry.refused = refused;
     entry.isPartlyApplied ||= !refused;
-    if (!refused && this.#registrations && isSessionBound(entry)) this.#registrations.record(entry);
+    if (!refused && !entry.isRestoring && isSessionBound(entry)) this.#registrations?.record(entry);
     if (!refused && !isSelection(entry)) this.#overtake();
     const follows = !refused && entry.next?.(reply);
     // 203: the roles have changed, and the command is void under this number.

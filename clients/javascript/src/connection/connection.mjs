@@ -49,6 +49,10 @@ export class Connection {
   isAwaited = false;
   isSilent = false;
   isSuspended = false;
+  /** The program has been told that no node serves the session, although this connection lasts. */
+  isPaused = false;
+  /** The name of its node. */
+  node = '';
   /** @type {number | undefined} */
   pinged;
   /** The longer interval that the last heartbeat has announced. @type {number | undefined} */

@@ -2,6 +2,14 @@
 
 import { mayOverlap } from '../topics/selectors.mjs';
 
+/** The scope, listener, handler or will that a command changes. @param {Wire.Command} command */
+export function groupOf(command) {
+  const [[name, { scope = '', listener, purpose, path }]] = Object.entries(Object(command));
+  if (name === 'select') return `scope ${scope}`;
+  if (name.endsWith('listen')) return `listener ${listener}`;
+  return name.endsWith('register_handler') ? `${purpose} ${path}` : name;
+}
+
 export class Registrations {
   /** By scope, listener or handler. Within each, the order matters. @type {Map<string, Own.Registered[]>} */
   #groups = new Map();
@@ -9,14 +17,12 @@ export class Registrations {
   /** Notes a command that the cluster has applied. @param {Own.Entry} entry */
   record({ text, lost }) {
     const command = JSON.parse(text);
-    const [[name, { scope = '', listener, selector, select, purpose, path }]] = Object.entries(command);
-    const registered = { command, selector, select, lost };
-    if (name === 'select') this.#select(`scope ${scope}`, registered);
-    else if (name === 'listen') this.#select(`listener ${listener}`, registered);
-    else if (name === 'unlisten') this.#groups.delete(`listener ${listener}`);
-    else if (name === 'register_handler') this.#groups.set(`${purpose} ${path}`, [registered]);
-    else if (name === 'unregister_handler') this.#groups.delete(`${purpose} ${path}`);
-    else if (name === 'set_will') this.#groups.set('will', [registered]);
+    const [[name, { selector, select }]] = Object.entries(command);
+    const group = groupOf(command);
+    const registered = { command, group, selector, select, lost };
+    if (name === 'select' || name === 'listen') this.#select(group, registered);
+    else if (name === 'unlisten' || name === 'unregister_handler') this.#groups.delete(group);
+    else if (name === 'register_handler' || name === 'set_will') this.#groups.set(group, [registered]);
   }
 
   /** @param {string} key @param {Own.Registered} change */
@@ -28,10 +34,25 @@ export class Registrations {
     else this.#groups.delete(key);
   }
 
-  /** Removes and returns all commands. Those that the next session accepts are recorded again. */
-  drain() {
-    const all = [...this.#groups.values()].flat();
-    this.#groups.clear();
-    return all;
+  get all() {
+    return [...this.#groups.values()].flat();
+  }
+
+  /** The chosen commands, and the later ones of their groups from the next deselection on. @param {Set<Own.Registered>} chosen */
+  toRepeat(chosen) {
+    return [...this.#groups.values()].flatMap((group) => {
+      const first = group.findIndex((registered) => chosen.has(registered));
+      const undoing = first < 0 ? -1 : group.findIndex(({ select }, at) => at > first && !select);
+      return group.filter((registered, at) => chosen.has(registered) || (undoing >= 0 && at >= undoing));
+    });
+  }
+
+  /** False if the program has given it up or replaced it already. @param {Own.Registered} registered */
+  delete(registered) {
+    const group = this.#groups.get(registered.group) ?? [];
+    const rest = group.filter((other) => other !== registered);
+    if (rest.length > 0) this.#groups.set(registered.group, rest);
+    else this.#groups.delete(registered.group);
+    return rest.length < group.length;
   }
 }

@@ -4,6 +4,8 @@ import { READ_MS } from '../connection/reads.mjs';
 
 const SKIP_ABOVE_BYTES = 2 * 1024 * 1024;
 const HOLD_ABOVE_BYTES = 4 * 1024 * 1024;
+/** The program may be waiting for the initial values of a selection inside the loop that has to make room for them. */
+const SELECTING_HOLD_ABOVE_BYTES = 256 * 1024 * 1024;
 const CHECK_MS = 250;
 /** A loop whose oldest event is younger than this is only working through a burst. */
 const PATIENCE_MS = 1_000;
@@ -26,7 +28,8 @@ export class Backlog {
   }
 
   get isFull() {
-    return this.#bytes > HOLD_ABOVE_BYTES;
+    const bytes = this.#bytes;
+    return bytes > HOLD_ABOVE_BYTES && (bytes > SELECTING_HOLD_ABOVE_BYTES || !this.#channel.subscriptions.deliveries.isSelecting);
   }
 
   /** Plans a compaction if one could help. */

@@ -44,7 +44,8 @@ function testOf(name, operand, pointer, subject) {
   }
   if (OPERATORS.includes(name) && operand !== undefined) {
     const operator = name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
-    if (type !== 'json' && pointer === undefined) return [{ value: { operator, value: encode(type, operand, path) } }];
+    // A `json` node compares only within JSON topics, and the topic may have another type than the value.
+    if (pointer === undefined && (type !== 'json' || name !== 'is')) return [{ value: { operator, value: encode(type, operand, path) } }];
     return [{ json: { conditions: [{ pointer: pointer ?? '', operator, value: encode('json', operand, path).json }] } }];
   }
   if (name === 'missing' && operand === true) return [pointer === undefined ? 'no_topic' : { json: { conditions: [{ pointer }] } }];

@@ -102,7 +102,10 @@ export class Deliveries {
   }
 
   #setTopicsAside() {
-    for (const topic of this.topics.values()) this.#before.set(topic.path, topic);
+    for (const topic of this.topics.values()) {
+      topic.hasEnded = true;
+      this.#before.set(topic.path, topic);
+    }
     this.topics.clear();
     this.#byPath = new Groups();
     this.#tooSlow.clear();
@@ -121,6 +124,11 @@ export class Deliveries {
   /** @param {number} request */
   changing(request) {
     this.#changes.set(request, { begun: this.#complete });
+  }
+
+  /** Whether a change of the selections by this client waits for its initial values. */
+  get isSelecting() {
+    return this.#changes.size > Number(this.#changes.has(0));
   }
 
   /** For an answered change: calls back when its initial values have arrived. @param {number} request @param {() => void} done */
@@ -199,6 +207,7 @@ export class Deliveries {
       this.topics.delete(unsub.t);
       this.#tooSlow.delete(unsub.t);
       if (!topic) return;
+      topic.hasEnded = true;
       this.#byPath.delete(topic.path, topic);
       if (unsub.reason === 'back_pressure') this.#tooSlow.add(unsub.t);
       this.#emit({ type: 'unsubscribed', path: topic.path, position, reason: unsub.reason }, topic);

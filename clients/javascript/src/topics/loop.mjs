@@ -1,8 +1,5 @@
 // The queue of one `events()` or `batches()` loop.
 
-/** @param {Own.Queued[]} parts */
-const bytesOf = (parts) => parts.reduce((sum, { bytes }) => sum + bytes, 0);
-
 export class Loop {
   /** The bytes that count towards the bound of the session. */
   bytes = 0;
@@ -14,6 +11,8 @@ export class Loop {
   #open;
   /** The queued event that reports skipped values. @type {Api.Event & { type: 'lagged' } | undefined} */
   #lagged;
+  /** The bytes of queued values that do not count as long as their topic exists. @type {Map<Own.Topic | undefined, number>} */
+  #waived = new Map();
   #wake = () => {};
 
   /** @param {boolean} hasBatches */
@@ -31,11 +30,35 @@ export class Loop {
     return oldest?.time ?? Infinity;
   }
 
-  /** @param {Own.Queued} part */
-  add(part) {
+  /** @param {Own.Queued} part @param {Own.Topic} [topic] */
+  add(part, topic) {
+    if (part.isCurrent) this.#waive(part);
+    // The event that ends a topic counts for its unread values, or topics that come and go would fill the queue without limit.
+    for (const ended of part.event.type === 'reset' ? this.#waived.keys() : part.event.type === 'unsubscribed' ? [topic] : []) {
+      part.bytes += this.#waived.get(ended) ?? 0;
+      this.#waived.delete(ended);
+    }
     // After `closed`, the rest of an open batch will never arrive.
     if (this.#open && part.event.type !== 'closed') this.#open.push(part);
     else this.#offer([part]);
+  }
+
+  /** @param {Own.Queued} part */
+  #waive(part) {
+    const { storedIn, bytes } = part;
+    part.bytes = 0;
+    if (!storedIn || bytes === 0) return;
+    part.waived = bytes;
+    this.#waived.set(storedIn, (this.#waived.get(storedIn) ?? 0) + bytes);
+  }
+
+  /** Accounts for an event that leaves the queue. @param {Own.Queued} part */
+  #remove({ bytes, waived, storedIn }) {
+    this.bytes -= bytes;
+    if (!waived) return;
+    const rest = (this.#waived.get(storedIn) ?? 0) - waived;
+    if (rest > 0) this.#waived.set(storedIn, rest);
+    else this.#waived.delete(storedIn);
   }
 
   endBatch() {
@@ -45,14 +68,14 @@ export class Loop {
   /** @param {Own.Queued[]} parts */
   #offer(parts) {
     this.#queue.add({ parts, time: performance.now() });
-    this.bytes += bytesOf(parts);
+    for (const { bytes } of parts) this.bytes += bytes;
     this.hasSkippable ||= parts.some(({ isSkippable }) => isSkippable);
     this.#wake();
   }
 
   /**
    * Drops the skippable values from before `time` that a newer stored value in the queue replaces. The others no longer
-   * count, since each topic has at most one of them. @param {number} time @param {Position} position
+   * count while their topic exists, since it has at most one of them. @param {number} time @param {Position} position
    */
   compact(time, position) {
     /** @type {Map<Own.Topic | undefined, Own.Queued>} */
@@ -66,10 +89,20 @@ export class Loop {
         this.hasSkippable = true;
         break;
       }
-      const kept = entry.parts.filter((part) => !part.isSkippable || newest.get(part.storedIn) === part);
+      const kept = entry.parts.filter((part) => {
+        if (!part.isSkippable) return true;
+        if (newest.get(part.storedIn) !== part) {
+          this.#remove(part);
+          return false;
+        }
+        if (!part.storedIn?.hasEnded) {
+          this.bytes -= part.bytes;
+          this.#waive(part);
+        }
+        return true;
+      });
       skipped += entry.parts.length - kept.length;
-      this.bytes -= bytesOf(entry.parts.filter(({ isSkippable }) => isSkippable));
-      entry.parts = kept.map((part) => (part.isSkippable ? { ...part, bytes: 0 } : part));
+      entry.parts = kept;
       if (kept.length === 0) this.#queue.delete(entry);
     }
     if (skipped === 0) return;
@@ -89,7 +122,7 @@ export class Loop {
         for (const entry of this.#queue) {
           const events = entry.parts.map(({ event }) => event);
           this.#queue.delete(entry);
-          this.bytes -= bytesOf(entry.parts);
+          for (const part of entry.parts) this.#remove(part);
           if (events[0] === this.#lagged) this.#lagged = undefined;
           taken();
           yield this.#open ? events : events[0];

@@ -1,7 +1,8 @@
 // The latest events of a time series, kept up to date. The watch subscribes first and reads afterwards, so the two
 // overlap, and sequence numbers reveal both duplicates and gaps.
 
-import { throwLater } from '../errors.mjs';
+import { QuorateError, throwLater } from '../errors.mjs';
+import { within } from '../time.mjs';
 import { readSeries, seriesEventOf } from './series.mjs';
 
 export class SeriesWatch {
@@ -34,9 +35,16 @@ export class SeriesWatch {
 
   /** @type {Api.SeriesWatch['loadOlder']} */
   async loadOlder(count = this.#options.last) {
-    while (this.#load) await this.#load.done?.catch(() => {});
+    const end = performance.now() + this.#reads.timeout;
+    /** @type {<T>(step: Promise<T>) => Promise<T>} */
+    const limited = async (step) => {
+      const done = await within(Math.max(end - performance.now(), 0), step.then((result) => ({ result })));
+      if (!done) throw new QuorateError(506);
+      return done.result;
+    };
+    while (this.#load) await limited(Promise.allSettled([this.#load.done]));
     if (!this.#hasOlder) return;
-    await this.#read(undefined, (read) => read({ before: this.#events[0].id, limit: count }), ({ events, more }) => {
+    await this.#read(undefined, (read) => limited(read({ before: this.#events[0].id, limit: count })), ({ events, more }) => {
       this.#options.keep += events.length;
       this.#events = [...events, ...this.#events];
       this.#hasOlder = more;
@@ -127,6 +135,8 @@ export class SeriesWatch {
       } finally {
         if (!signal.aborted) this.#load = undefined;
         for (const event of load.waiting) if (!signal.aborted && this.#newest !== undefined) this.#take(event);
+        // A query that has timed out is still reading.
+        load.stop.abort();
       }
     };
     return (load.done = run());

@@ -182,7 +182,7 @@ export class Subscriptions {
   /** @type {Own.Emit} */
   #dispatch(event, topic, cost) {
     const { loops } = this.#backlog;
-    for (const loop of loops) loop.add({ ...cost, event, bytes: cost?.isCurrent ? 0 : EVENT_BYTES + (cost?.bytes ?? 0) });
+    for (const loop of loops) loop.add({ ...cost, event, bytes: EVENT_BYTES + (cost?.bytes ?? 0) }, topic);
     if (!topic) {
       this.#notify(event, loops.size > 0);
     } else if (event.type === 'subscribed') {
