@@ -33,7 +33,19 @@ test('a session that may not add topics sets those that exist', async (t) => {
   await (await open(t)).add('updated/there');
   const session = await open(t, { principal: 'updater', password: 'updater-password' });
   assert.ok((await session.set('updated/there', 1)).version);
-  await assert.rejects(session.set('updated/missing', 1), { code: 301, message: /MODIFY_TOPIC/ });
+  await assert.rejects(session.set('updated/missing', 1), { code: 301, message: /MODIFY_TOPIC.*add the topic first$/ });
+});
+
+test('a cleared topic has no current value for a second subscription', async (t) => {
+  const session = await open(t);
+  const [first, second] = [[], []];
+  const subscribe = (values) => new Promise((resolve, reject) => session.on('cleared', (_, value) => values.push(value), reject, resolve));
+  await session.set('cleared', 'text', { type: 'string' });
+  await subscribe(first);
+  await session.set('cleared', null, { type: 'string' });
+  await until(() => first.length === 2);
+  await subscribe(second);
+  assert.deepEqual([first, second], [['text', null], []]);
 });
 
 test('only one compare-and-set gives a topic its first value', async (t) => {

@@ -250,7 +250,8 @@ export class Deliveries {
     topic.until = position;
     if (!transient) topic.base = bytes && { version, bytes };
     const isStored = !transient && properties.DONT_RETAIN_VALUE !== 'true';
-    if (isStored) topic.newest = event;
+    // Outside JSON, null clears the topic, which then has no current value.
+    if (isStored) topic.newest = value === null && topicType !== 'json' ? undefined : event;
     this.#emit(event, topic, {
       // A delta is shorter than its value.
       bytes: Math.max(line.length, bytes?.length ?? 0),

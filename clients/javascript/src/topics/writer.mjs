@@ -29,7 +29,8 @@ export class Writer {
     const { create = !('ifVersion' in options || 'ifValue' in options) } = options;
     const constraint = constraintOf(options, { path, type });
     const command = { set_topic: { value: encode(type, value, path), path, constraint, add: create || ifMissing ? { properties } : undefined } };
-    const { index, unchanged, reply } = await about(path, this.command(command, options), { 301: `${ADD_FIRST}, or pass create: true` });
+    const remedy = command.set_topic.add ? ADD_FIRST : `${ADD_FIRST}, or pass create: true`;
+    const { index, unchanged, reply } = await about(path, this.command(command, options), { 301: remedy });
     return { version: unchanged ? undefined : index, created: reply?.topic?.created ?? false };
   }
 
