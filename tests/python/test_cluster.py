@@ -136,16 +136,24 @@ class Calls(ClusterCase):
     async def test_a_topic_dropped_for_slowness_returns_by_a_reset_after_a_move(self) -> None:
         await self.client.add("dropped", "json", {"CONFLATION": "unsubscribe"})
         dropped = await self.client.subscribe("dropped")
-        await asyncio.gather(*(self.client.set("dropped", [number, secrets.token_hex(1000)]) for number in range(8000)))
+        # The long values fill the client, and the short ones the node's queue of 4,096 events.
+        sizes = [5000] * 800 + [1] * 4400
+        is_dropped = False
+        # A session that resumes is sent all that it has missed, so a flood with a failover may end without a drop.
+        while not is_dropped:
+            values = ([number, secrets.token_hex(size)] for number, size in enumerate(sizes))
+            await asyncio.gather(*(self.client.set("dropped", value) for value in values))
+            async for event in dropped:
+                is_dropped = event.reason == "back_pressure"
+                if is_dropped or (event.kind == "value" and event.value[0] == len(sizes) - 1):
+                    break
         async with asyncio.timeout(120):
-            while (await anext(dropped)).reason != "back_pressure":
-                pass
             self.client._session._lost({"code": 506})
             while (await anext(dropped)).kind != "reset":
                 pass
             events = [await anext(dropped) for _ in range(3)]
         self.assertEqual([event.kind for event in events], ["subscribed", "value", "initial"])
-        self.assertEqual((events[1].value[0], events[1].initial), (7999, True))
+        self.assertEqual((events[1].value[0], events[1].initial), (len(sizes) - 1, True))
         self.assertEqual(await self.client.set("dropped", 0), (await anext(dropped)).version)
 
     async def test_requests(self) -> None:

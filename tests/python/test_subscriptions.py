@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import quorate
 from dev_cluster import next_value
-from quorate._protocol import backlog
+from quorate._protocol import backlog, restoration
 from relay import RelayCase
 
 # The backlog, the events that a node sends beyond it, and the event that crosses each limit.
@@ -145,9 +145,12 @@ class OneSession(SubscriptionCase):
         self.relay.cut()
         await self.until_gone(f"test is '{self.id()}'")
         self.assertIsNone(await self.admin.session(desk.session_id))
-        with self.assertLogs("quorate", "WARNING"), self.fails(401):
+        self.enterContext(patch.object(restoration, "GRANT_S", 1))
+        with self.assertLogs("quorate", "WARNING"):
             self.relay.mend()
-            await until("initial", vip)
+            self.assertEqual(await until("initial", vip), ["reset"])
+            with self.fails(401):
+                await anext(vip)
         self.assertEqual(await until("initial", lobby), ["reset", "subscribed lobby/a", "lobby/a=1"])
 
 
@@ -211,3 +214,38 @@ class SlowLoops(SubscriptionCase):
         await client.set("freed", 1)
         await stalled.close()
         self.assertEqual((await next_value(other)).value, 1)
+
+    async def test_a_loop_that_is_behind_can_subscribe(self) -> None:
+        client = await self.connect()
+        await client.set("detail", 1)
+        orders = await client.subscribe("orders")
+        for number in range(110):
+            await client.publish("orders", [number, secrets.token_hex(25_000)])
+        with self.fails(506, "behind the unread events of >?orders"):
+            await client.subscribe("detail", buffer_bytes=1000, timeout=3)
+        self.assertEqual((await next_value(await client.subscribe("detail"))).value, 1)
+        self.assertTrue(client._session.backlog.is_full)
+        values = (event.value[0] async for event in orders if event.kind == "value")
+        self.assertEqual([await anext(values) for _ in range(110)], list(range(110)))
+
+    async def test_the_unread_values_of_removed_topics_count(self) -> None:
+        client = await self.connect()
+        events, counted = await client.subscribe("?brief/"), client._session.backlog
+
+        async def write(name: str, count: int, is_removed: bool) -> None:
+            for number in range(count):
+                await client.set(f"brief/{name}{number}", secrets.token_hex(50_000))
+                if is_removed:
+                    await client.remove(f"brief/{name}{number}")
+
+        await write("kept", 22, is_removed=False)
+        while counted.bytes > 1_000_000:
+            await asyncio.sleep(0.1)
+        await client.remove("?brief/")
+        await write("removed", 40, is_removed=True)
+        await asyncio.sleep(2)
+        self.assertTrue(counted.is_full)
+        self.assertLess(sum(len(getattr(it.content, "text", "")) for it in events._inbox.items), BOUND - (1 << 20))
+        for _ in range(62):
+            await until("unsubscribed", events)
+        self.assertEqual(counted.bytes, 0)

@@ -93,7 +93,7 @@ class Authentication(Locks):
             logins.end()
             await lock.close()
 
-        logins = PolledInbox(poll)
+        logins = PolledInbox(lambda: session.restoration.insist(poll))
         try:
             for login in await poll(wait_ms=0):
                 logins.put(login)

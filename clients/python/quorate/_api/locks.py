@@ -5,7 +5,8 @@ import logging
 from typing import Any, Literal, get_args
 
 from .._protocol.encoding import Json, error_of
-from .._protocol.session import CLOSE_S, STALE_ROLES, Session
+from .._protocol.restoration import STALE_ROLES
+from .._protocol.session import CLOSE_S, Session
 from .._resources import Opening, Resource
 from .._values import QuorateError
 from .base import Base

@@ -10,8 +10,9 @@ from contextlib import suppress
 from typing import Any
 
 from .._protocol.encoding import Json, decode, time_of
+from .._protocol.restoration import STALE_ROLES
 from .._protocol.search import ENDED, TRANSIENT
-from .._protocol.session import POLL_MS, STALE_ROLES
+from .._protocol.session import POLL_MS
 from .._values import QuorateError, TopicType
 from .base import Base
 

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 
+from .._protocol.credentials import DEADLINE
 from .._protocol.selectors import Member, members_of, union_of
 from .._protocol.subscriptions import ALL_TOPICS, Subscriber
 from .._resources import Opening, Selection, Stream, Subscription
@@ -57,12 +58,8 @@ class Subscribing(Base):
     ) -> Subscriber:
         scope = f"subscription-{next(SCOPE_NUMBERS)}"
         subscriber = self._subscriber(selector, scope, members, buffer_bytes)
-        seconds = self._timeout if timeout is None else timeout
         try:
-            async with time_limit(seconds, f"the current values of {selector} did not arrive"):
-                command = {"select": {"scope": scope, "selector": selector, "select": True}}
-                await self._session.register(subscriber, command)
-                await subscriber.is_current.wait()
+            await self._until_current(subscriber, buffer_bytes, self._timeout if timeout is None else timeout)
             if subscriber.error:
                 raise subscriber.error
             self._session.check()
@@ -72,6 +69,20 @@ class Subscribing(Base):
                 error.args = (f"{error}; use a wider selector, several selectors in one call, or a second client",)
             raise
         return subscriber
+
+    async def _until_current(self, subscriber: Subscriber, buffer_bytes: int, seconds: float) -> None:
+        backlog = self._session.backlog
+        command = {"select": {"scope": subscriber.scope, "selector": subscriber.name, "select": True}}
+        with backlog.raised_to(buffer_bytes):
+            try:
+                async with time_limit(seconds, f"the current values of {subscriber.name} did not arrive"):
+                    await self._session.register(subscriber, command)
+                    await subscriber.is_current.wait()
+            except QuorateError as error:
+                if error.code == DEADLINE and backlog.is_full:
+                    cause = f"they wait behind the unread events of {backlog.fullest.name}"
+                    error.args = (f"{error}; {cause}: read those, or close that subscription",)
+                raise
 
     def _subscriber(self, name: str, scope: str | None, members: list[Member], buffer_bytes: int) -> Subscriber:
         session = self._session

@@ -99,12 +99,14 @@ class Writing(Base):
     ) -> None:
         """The cluster sets this existing topic when it has lost contact with the client for `delay` seconds."""
         command = {"set_will": {"will": {"path": path, "value": encode(value, type), "delay_ms": round(1000 * delay)}}}
-        await self._write(command, timeout)
+        with self._session.restoration.paused(self._will):
+            await self._write(command, timeout)
         self._session.registrations[self._will] = command
 
     async def clear_will(self, *, timeout: float | None = None) -> None:
         """Deletes the will, if the session has one."""
-        await self._write({"set_will": {}}, timeout)
+        with self._session.restoration.paused(self._will):
+            await self._write({"set_will": {}}, timeout)
         self._session.registrations.pop(self._will, None)
 
     async def remove(self, selector: str, *, timeout: float | None = None) -> int:

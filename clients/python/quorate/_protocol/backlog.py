@@ -2,8 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from time import monotonic
 from typing import Protocol
 
@@ -31,11 +31,27 @@ class Backlog:
         self.bytes = 0
         self.queues: set[Queue] = set()
         self._may_skip, self._proceed = may_skip, proceed
+        self._raised_limits: list[int] = []
         self._watching: asyncio.Task[None] | None = None
 
     @property
     def is_full(self) -> bool:
-        return self.bytes > BACKLOG_BYTES_MAX
+        return self.bytes > BACKLOG_BYTES_MAX and all(self.bytes > limit for limit in self._raised_limits)
+
+    @property
+    def fullest(self) -> Queue:
+        return max(self.queues, key=lambda queue: queue.counted_bytes)
+
+    @contextmanager
+    def raised_to(self, limit: int) -> Iterator[None]:
+        """A loop that waits for a subscription cannot make room for the events that precede its current values."""
+        if self.is_full:
+            asyncio.get_running_loop().call_soon(self._proceed)
+        self._raised_limits.append(limit)
+        try:
+            yield
+        finally:
+            self._raised_limits.remove(limit)
 
     def add(self, size: int) -> None:
         self.bytes += size
@@ -59,7 +75,7 @@ class Backlog:
                 with suppress(QuorateError):  # Nothing is skipped during an outage.
                     await self._compact(slow)
             if self.is_full and not has_warned:
-                fullest = max(self.queues, key=lambda queue: queue.counted_bytes)
+                fullest = self.fullest
                 if has_warned := fullest.waiting_s() > STALLED_S:
                     text = "all events of this client wait for the loop over %s: read its events, or close it"
                     logging.getLogger("quorate").warning(text, fullest.name)

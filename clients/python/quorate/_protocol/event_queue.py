@@ -23,7 +23,7 @@ HAND_OVER_BYTES = 64 << 10
 class KnownTopic:
     """A topic that the session is subscribed to."""
 
-    __slots__ = ("is_conflated", "is_retained", "newest", "path", "queues", "type", "until")
+    __slots__ = ("has_ended", "is_conflated", "is_retained", "newest", "path", "queues", "type", "until")
 
     def __init__(self, path: str, type: str, properties: dict[str, str]) -> None:
         self.path, self.type = path, type
@@ -33,6 +33,12 @@ class KnownTopic:
         self.until: Position = ()  # Up to where its values have arrived.
         self.newest: Update | None = None
         self.queues: tuple[EventQueue, ...] = ()
+        self.has_ended = False
+
+    def end(self) -> None:
+        for queue in self.queues:
+            queue.recount(self)
+        self.has_ended, self.newest, self.queues = True, None, ()
 
 
 @dataclass(slots=True)
@@ -79,6 +85,7 @@ class EventQueue(Inbox[Any]):
         self.counted_bytes = 0
         self._backlog, self._buffer_bytes, self._decimals = backlog, buffer_bytes, decimals
         self._exempt_bytes = 0
+        self._survivors: dict[KnownTopic, Entry] = {}  # The newest values that a compaction has stopped counting.
         # The last entries are an unfinished batch. A loop may have to wait for its end, so it does not count yet.
         self._open_count = self._open_bytes = 0
         backlog.queues.add(self)
@@ -106,8 +113,7 @@ class EventQueue(Inbox[Any]):
     def end_batch(self) -> None:
         if self._open_count and not self.has_ended:
             self.items[-1].ends_batch = True
-            self.counted_bytes += self._open_bytes
-            self._backlog.add(self._open_bytes)
+            self._count(self._open_bytes)
             self._open_count = self._open_bytes = 0
             self._changed.set()
 
@@ -136,9 +142,12 @@ class EventQueue(Inbox[Any]):
                     self.has_skippable = True
                 elif newest[content.topic] is not entry:
                     count = 1
-                else:
+                    if self._survivors.get(content.topic) is entry:
+                        del self._survivors[content.topic]
+                elif not content.topic.has_ended:
                     # Each topic has at most one such value, so these are bounded as the current values are.
                     freed, entry.size = freed + entry.size, 0
+                    self._survivors[content.topic] = entry
             if not count or entry.is_exempt:
                 kept.append(entry)
                 continue
@@ -151,6 +160,12 @@ class EventQueue(Inbox[Any]):
         kept.extend(islice(self.items, finished, None))
         self.items = kept
         self._uncount(freed)
+
+    def recount(self, topic: KnownTopic) -> None:
+        """The unread value of a topic that has ended is no current value, so the backlog has to bound it."""
+        if (entry := self._survivors.pop(topic, None)) and isinstance(entry.content, Update):
+            entry.size = EVENT_BYTES + len(entry.content.text)
+            self._count(entry.size)
 
     def has_item(self) -> bool:
         return len(self.items) > (self._open_count if self.is_grouped else 0)
@@ -194,6 +209,8 @@ class EventQueue(Inbox[Any]):
 
     def _pop_entry(self) -> Entry:
         entry: Entry = self.items.popleft()
+        if self._survivors and isinstance(it := entry.content, Update) and self._survivors.get(it.topic) is entry:
+            del self._survivors[it.topic]
         is_open = len(self.items) < self._open_count
         self._open_count -= is_open
         if entry.is_exempt:
@@ -203,6 +220,11 @@ class EventQueue(Inbox[Any]):
         else:
             self._uncount(entry.size)
         return entry
+
+    def _count(self, size: int) -> None:
+        if not self.has_ended:
+            self.counted_bytes += size
+            self._backlog.add(size)
 
     def _uncount(self, size: int) -> None:
         if not self.has_ended:

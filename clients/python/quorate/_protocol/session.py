@@ -22,8 +22,9 @@ from .encoding import Json, dump, error_of, load, position_of, text_of
 from .inbox import Inbox
 from .link import ATTEMPT_S, Link
 from .outbox import Outbox
+from .restoration import STALE_ROLES, Restoration
 from .search import TRANSIENT, Search
-from .subscriptions import Subscriptions
+from .subscriptions import Subscriber, Subscriptions
 
 CLOSE_S = 2
 SEEN_S = 0.02
@@ -31,7 +32,6 @@ READS_MAX = 64
 POLLS_MAX = 48  # Reads that the node holds back leave room for the others.
 POLL_MS = 4000
 POLL_PAUSE_S = 0.1
-STALE_ROLES = 203
 TICK_S = 0.25  # Silence is counted in steps: a program that has blocked its event loop has missed nothing.
 PATIENCE_TICKS_MIN, PATIENCE_TICKS_MAX = 4, 60
 CONFIRMATIONS = 8  # Pings in each reconnect timeout, which keep `confirmed_at` current.
@@ -71,7 +71,7 @@ class Session:
         self.generation = 0  # The number of sessions that this one has replaced.
         # The commands that a new session repeats, by the inbox that they fill.
         self.registrations: dict[Inbox[Any], Json] = {}
-        self._restoring: list[asyncio.Future[Json]] = []
+        self.restoration = Restoration(self.registrations, self.outbox, self._denied)
         # Each future is done, and replaced, when the locks of its scope are lost.
         self.scopes = {"session": asyncio.Future[None](), "connection": asyncio.Future[None]()}
         self._is_released = asyncio.Event()
@@ -132,8 +132,7 @@ class Session:
         self._detach()
         self._reader.cancel()
         self._searcher.cancel()
-        while self._restoring:
-            self._restoring.pop().cancel()
+        self.restoration.stop()
         self.outbox.restart({"code": error.code, "text": str(error)})
         self.generation += 1
         self._end_scope("session")
@@ -148,25 +147,16 @@ class Session:
 
     def restore(self) -> None:
         """Gives a new session the selections and the handlers of the old one, and lets calls continue."""
-        for inbox in reversed(self.registrations):
-            self._restore(inbox)
+        if not self._end:
+            self.restoration.start()
         self.release()
         self.settle()
 
-    def _restore(self, inbox: Inbox[Any]) -> None:
-        def check(answer: asyncio.Future[Json]) -> None:
-            if answer.cancelled() or inbox not in self.registrations or not (refusal := answer.result().get("refused")):
-                return
-            if refusal["code"] == STALE_ROLES:
-                return self._restore(inbox)
-            if not self._end:
-                text = "the new session was refused %s: %s"
-                logging.getLogger("quorate").warning(text, self.registrations.pop(inbox), refusal.get("text"))
-                inbox.end(error_of(refusal))
-
-        answer = self.outbox.submit_first(self.registrations[inbox])
-        answer.add_done_callback(check)
-        self._restoring.append(answer)
+    def _denied(self, inbox: Inbox[Any]) -> None:
+        """Until a retry succeeds, a subscription is current and has no topics."""
+        if isinstance(inbox, Subscriber):
+            self.subscriptions.selected(inbox)
+            self.settle()
 
     async def command(
         self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None = None, *, is_control: bool = False
@@ -440,6 +430,7 @@ class Session:
         self.is_closed |= not (self._end or error)
         self._end = self._end or {"refused": {"code": reason.code, "text": str(reason)}}
         self._detach()
+        self.restoration.stop()
         self.outbox.fail(self._end["refused"])
         self._end_scope("session")
         self._is_released.set()

@@ -111,15 +111,19 @@ class Subscriptions:
         if self._topics.get(topic.path) is topic:
             del self._topics[topic.path]
         self._send(topic.queues, Event("unsubscribed", topic.path, reason=reason))
-        topic.newest, topic.queues = None, ()
+        topic.end()
 
     def lagged(self, skipped: int) -> None:
         """The node does not say which topics it has skipped."""
         self._send(list(self._attached), Event("lagged", skipped=skipped))
 
     def reset(self, reason: str) -> None:
-        self._topics.clear()
-        for subscriber in list(self._attached):
+        self._reset(reason, list(self._attached))
+
+    def _reset(self, reason: str, subscribers: Iterable[Subscriber]) -> None:
+        while self._topics:
+            self._topics.popitem()[1].end()
+        for subscriber in subscribers:
             subscriber.owes_initial = True
             if subscriber.has_events:
                 subscriber.add(Event("reset", reason=reason))
@@ -129,7 +133,7 @@ class Subscriptions:
 
     def renew(self) -> None:
         """The session has ended. Each subscription continues when the next session has made its selection."""
-        self.reset("session_renewed")
+        self._reset("session_renewed", dict.fromkeys([*self._attached, *self.by_scope.values()]))
         self._renewing.update(self.by_scope.values())
         for subscriber in self._renewing:
             subscriber.is_selected = False
@@ -141,7 +145,7 @@ class Subscriptions:
         for subscriber in list(self._due):
             if subscriber.scope is not None or not self._renewing:
                 del self._due[subscriber]
-                if subscriber.members:
+                if subscriber.members and subscriber.owes_initial:
                     subscriber.add(Event("initial"))
                 subscriber.owes_initial = False
                 subscriber.is_current.set()
