@@ -14,7 +14,8 @@ use crate::connection::state::ConnectionState;
 use crate::deliveries::compaction;
 use crate::error::SessionEnded;
 use crate::renewal::lifetime;
-use crate::renewal::reopen::{Restoration, reopen};
+use crate::renewal::reopen::reopen;
+use crate::renewal::restoration::Restoration;
 use crate::shared::Shared;
 use quorate_protocol::handshake::Verdict;
 use quorate_runtime::woken::WhenWoken;
@@ -31,7 +32,7 @@ pub(crate) async fn drive(shared: Arc<Shared>, dialer: Dialer, first: Link) {
     let reason = loop {
         let reason = {
             let watching = pin!(futures::future::join3(
-                restoration.close_refused(&shared),
+                restoration.finish(&shared),
                 lifetime::confirm(&shared),
                 compaction::run(&shared)
             ));

@@ -84,9 +84,11 @@ pub(super) fn compact(events: &mut VecDeque<Queued>, before_ms: u64) -> bool {
     has_younger
 }
 
-/// Decides on each replaceable value. The newest one of each topic stops counting, like a current value.
+/// Decides on each replaceable value. The newest one of each topic stops counting, like a current value, unless the topic
+/// has ended: the number of such values has no bound.
 fn mark_replaced(events: &mut VecDeque<Queued>, before_ms: u64) -> bool {
     let mut has_newer = HashMap::default();
+    let (mut ended, mut was_reset) = (HashMap::default(), false);
     let mut has_younger = false;
     for queued in events.iter_mut().rev() {
         match &mut queued.event {
@@ -94,6 +96,12 @@ fn mark_replaced(events: &mut VecDeque<Queued>, before_ms: u64) -> bool {
                 let is_replaced = has_newer.insert(topic.id, ()).is_some();
                 match queued.role {
                     Role::Replaceable if !topic.is_conflated() => queued.role = Role::Plain,
+                    Role::Replaceable
+                        if !is_replaced && (was_reset || ended.contains_key(&topic.id)) =>
+                    {
+                        queued.role = Role::Plain;
+                        queued.cost = Queued::cost_of(&queued.event);
+                    }
                     Role::Replaceable if !is_replaced => {
                         if mem::take(&mut queued.cost) > 0 {
                             // As a slice, it would keep the memory of the dropped values around it.
@@ -109,8 +117,12 @@ fn mark_replaced(events: &mut VecDeque<Queued>, before_ms: u64) -> bool {
             }
             Event::Unsubscribed { topic, .. } => {
                 has_newer.remove(&topic.id);
+                ended.insert(topic.id, ());
             }
-            Event::Reset { .. } => has_newer.clear(),
+            Event::Reset { .. } => {
+                has_newer.clear();
+                was_reset = true;
+            }
             _ => {}
         }
     }

@@ -46,6 +46,12 @@ pub(super) struct Queued {
     pub(super) queued_ms: u64,
 }
 
+impl Queued {
+    pub(super) fn cost_of(event: &Event) -> usize {
+        size_of::<Self>() + event.bytes()
+    }
+}
+
 /// Events that have not moved to the inbox yet.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
@@ -68,7 +74,7 @@ impl Waiting {
     }
 
     pub(super) fn push(&mut self, event: Event, role: Role) {
-        let cost = if role == Role::Current { 0 } else { size_of::<Queued>() + event.bytes() };
+        let cost = if role == Role::Current { 0 } else { Queued::cost_of(&event) };
         let begins_batch = !mem::replace(&mut self.is_open, true);
         self.events.push_back(Queued { event, begins_batch, role, cost, queued_ms: 0 });
     }
@@ -193,8 +199,11 @@ impl Inbox {
     pub(super) fn compact(&self, before_ms: u64) {
         let mut unread = self.unread.lock();
         unread.is_compactable = compaction::compact(&mut unread.events, before_ms);
-        let bytes = unread.events.iter().map(|queued| queued.cost).sum::<usize>().min(unread.bytes);
-        self.backlog.remove(mem::replace(&mut unread.bytes, bytes) - bytes);
+        if !unread.is_closed {
+            let bytes = unread.events.iter().map(|queued| queued.cost).sum();
+            self.backlog.add(bytes);
+            self.backlog.remove(mem::replace(&mut unread.bytes, bytes));
+        }
     }
 }
 

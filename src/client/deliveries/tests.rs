@@ -497,6 +497,25 @@ fn compact(deliveries: &mut SubscriptionState) {
 }
 
 #[test]
+fn the_last_value_of_a_removed_topic_counts_in_the_backlog() {
+    let backlog = Arc::new(Backlog::of_chunks(1));
+    let mut deliveries = SubscriptionState::new(true, LINEAGE, None, Arc::clone(&backlog));
+    deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(1) }).unwrap();
+    let (_, _reader) = stream(&mut deliveries, "?.*");
+    event(&mut deliveries, 2, Wire::Initial { request: 1, bulk: 0 });
+    event(&mut deliveries, 3, subscribed(1, "a"));
+    event(&mut deliveries, 4, value(1, "x".repeat(300 * 1024).leak()));
+    compact(&mut deliveries);
+    assert!(!backlog.is_full());
+    let reason = UnsubscribeReason::Removed;
+    event(&mut deliveries, 5, Wire::Unsubscribed { topic: TopicId(1), reason });
+    event(&mut deliveries, 6, subscribed(2, "b"));
+    event(&mut deliveries, 7, value(2, "small"));
+    compact(&mut deliveries);
+    assert!(backlog.is_full());
+}
+
+#[test]
 fn the_backlog_counts_unread_events_but_no_current_or_surviving_values() {
     let backlog = Arc::new(Backlog::of_chunks(1));
     let mut deliveries = SubscriptionState::new(true, LINEAGE, None, Arc::clone(&backlog));

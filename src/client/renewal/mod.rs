@@ -6,6 +6,7 @@
 pub(crate) mod lifetime;
 mod registrations;
 pub(crate) mod reopen;
+pub(crate) mod restoration;
 
 use std::time::Duration;
 

@@ -3,27 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::BytesMut;
-use tokio::sync::oneshot;
-
 use super::registrations::Registration;
-use crate::completion::{Answered, Completions, Waiter};
+use super::restoration::Restoration;
+use crate::completion::Completions;
 use crate::config::ClientConfig;
 use crate::connection::attempts::{Backoff, Purpose, RoundFailed, addresses, round};
 use crate::connection::dial::{Dialer, Link};
 use crate::connection::state::ConnectionState;
 use crate::deliveries::SelectionMark;
-use crate::error::{AttemptFailed, RequestError, SessionEnded};
+use crate::error::{AttemptFailed, SessionEnded};
 use crate::shared::Shared;
-use quorate_protocol::command::ClientCommand;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::{LocalBranches, Welcome};
-use quorate_protocol::{ClientMessage, ErrorCode};
-
-/// The registrations that were sent to a new session, with their answers.
-#[derive(Debug, Default)]
-pub(crate) struct Restoration(
-    Vec<(Registration, oneshot::Receiver<Result<Answered, RequestError>>)>,
-);
 
 /// Opens the next session, or returns the reason why the client ends.
 pub(crate) async fn reopen(
@@ -129,22 +120,8 @@ fn adopt(shared: &Shared, welcome: &Welcome, cause: &Arc<SessionEnded>) -> Resto
         outbox.forget_seen();
     }
     outbox.reconnected(0, false, shared.clock.now());
-    let mut restoration = Restoration::default();
-    for registration in registrations {
-        let (sender, answer) = oneshot::channel();
-        let write = |buffer: &mut BytesMut, request| {
-            ClientMessage::put_command(buffer, request, &registration.command);
-        };
-        // Registrations take no place in the window, which may be smaller than their number.
-        let Ok(request) = outbox.command(0, Waiter::One(sender), write) else { break };
-        if let Some(stream) = registration.select_for {
-            outbox.select_sent(request, stream, SelectionMark::default());
-            if registration.selects() {
-                deliveries.await_current(stream);
-            }
-        }
-        restoration.0.push((registration, answer));
-    }
+    let restoration =
+        Restoration::send(registrations, &mut deliveries, &mut outbox, SelectionMark::default());
     drop(outbox);
     drop(deliveries);
     completions.deliver();
@@ -153,22 +130,4 @@ fn adopt(shared: &Shared, welcome: &Welcome, cause: &Arc<SessionEnded>) -> Resto
     shared.counters.renewals.fetch_add(1, Ordering::Relaxed);
     shared.state.send_replace(ConnectionState::Connected { node: welcome.node.as_str().into() });
     restoration
-}
-
-impl Restoration {
-    /// Closes each stream and handler that the new session refuses, so that the application does not wait for it.
-    pub(crate) async fn close_refused(self, shared: &Shared) {
-        for (registration, answer) in self.0 {
-            let Ok(Err(error @ RequestError::Refused { .. })) = answer.await else { continue };
-            tracing::warn!(%error, "the new session was refused a subscription, handler or will");
-            if let Some(stream) = registration.select_for {
-                shared.unsubscribe(stream);
-            } else if let ClientCommand::RegisterHandler { purpose, path, .. } =
-                registration.command
-            {
-                shared.receivers().close(purpose, &path);
-                shared.clean_up(ClientCommand::UnregisterHandler { purpose, path });
-            }
-        }
-    }
 }

@@ -79,12 +79,40 @@ async fn refused_registrations_close_their_handlers_and_streams() {
     let (mut events, _) = subscribe(&client, &mut served, ">a").await;
     let mut served = renew(&node, served).await;
     for request in served.numbers(2).await {
-        served.refused(request, ErrorCode::PermissionDenied).await;
+        served.refused(request, ErrorCode::TooMany).await;
     }
     assert!(soon(requests.next()).await.is_none());
     assert_eq!(next(&mut events).await, "reset");
     assert_eq!(soon(events.next()).await, None);
     assert_eq!(events.ended(), None);
+}
+
+#[tokio::test]
+async fn a_denied_subscription_is_repeated_until_its_role_arrives() {
+    let (node, client, mut served) = renewing().await;
+    let (mut events, _) = subscribe(&client, &mut served, ">a").await;
+    let mut served = renew(&node, served).await;
+    let (request, denied) = served.command().await;
+    served.refused(request, ErrorCode::PermissionDenied).await;
+    let (request, repeated) = served.command().await;
+    assert_eq!(repeated, denied);
+    served.done(request, 1).await;
+    let mut sent = served.events(at(4)).await;
+    sent.event(at(5), Wire::Initial { request, bulk: 0 }).await;
+    assert_eq!([next(&mut events).await, next(&mut events).await], ["reset", "current"]);
+}
+
+#[tokio::test]
+async fn a_subscription_that_stays_denied_ends() {
+    let (node, client, mut served) =
+        client_with(|config| config.renew_session(true).timeout(Duration::from_secs(1))).await;
+    let (mut events, _) = subscribe(&client, &mut served, ">a").await;
+    let mut served = renew(&node, served).await;
+    while let (request, ClientCommand::Select { select: true, .. }) = served.command().await {
+        served.refused(request, ErrorCode::PermissionDenied).await;
+    }
+    assert_eq!(next(&mut events).await, "reset");
+    assert_eq!(soon(events.next()).await, None);
 }
 
 #[tokio::test]
