@@ -492,6 +492,7 @@ fn an_administrator_sees_and_ends_the_sessions_of_all_nodes() {
     let id = session["session"].as_str().unwrap();
     let (code, text, _) = sessions(&["show", id]);
     assert!(code == Some(0) && text.contains("ADMINISTRATOR") && text.contains("n2"), "{text}");
+    assert!(text.contains("no stored topic that you may read matches"), "{text}");
     let mut following = cluster.command(&["sessions", "watch", "--count", "3", "--filter"]);
     following.arg(format!("$SessionId is '{id}'")).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut following = Owned(following.spawn().unwrap());

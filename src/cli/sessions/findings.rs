@@ -97,7 +97,7 @@ impl Subscription {
         let &Topics { matching, readable, is_cut } = self.topics.as_ref()?;
         match matching.saturating_sub(readable.unwrap_or(matching)) {
             0 if matching == 0 && !is_cut => Some(format!(
-                "no stored topic that you may read matches {filter}; check the spelling"
+                "no stored topic that you may read matches {filter}; check the spelling, and write a branch as ?path/"
             )),
             0 => None,
             withheld => Some(format!(

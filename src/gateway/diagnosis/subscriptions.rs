@@ -19,9 +19,9 @@ use quorate_domain::session::record::Session;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::trees::SessionTree;
 
-const SUBSCRIPTIONS_LISTED_MAX: usize = 256;
+const SUBSCRIPTIONS_LISTED_MAX: usize = quorate_domain::limits::SELECTIONS_MAX;
 /// The list ends with the subscription that exceeds this size.
-const LIST_BYTES_MAX: usize = 256 * 1024;
+const LIST_BYTES_MAX: usize = 512 * 1024;
 /// Topics that one answer examines. The listed subscriptions have equal shares of these, and of the work.
 const EXPLAINED_TOPICS_MAX: usize = 50_000;
 const MATCHING_WORK_MAX: usize = 4 * COMMAND_WORK_MAX;

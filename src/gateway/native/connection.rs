@@ -14,9 +14,10 @@ use crate::native::encode::message_of;
 use crate::native::event_writer;
 use crate::native::handshake::OpenConnection;
 use crate::session::inbox::wait_until;
-use crate::session::pulse::Pulse;
 use crate::session::request::reads::ReadJob;
-use crate::session::service::{Closing, End, RequestedCommand, Response, Session, SessionEvent};
+use crate::session::service::{
+    Closing, End, Pulse, RequestedCommand, Response, Session, SessionEvent,
+};
 use quorate_protocol::conversation::Conversation;
 use quorate_protocol::server_message::AcknowledgementWriter;
 use quorate_protocol::{ClientMessage, DecodeError, ErrorCode, ServerMessage, kind};

@@ -11,7 +11,6 @@ pub(crate) mod local_log;
 pub mod network_permits;
 pub mod open;
 pub(crate) mod orphan_reaper;
-pub mod pulse;
 pub mod refusal;
 pub mod registry;
 pub mod request;

@@ -15,9 +15,8 @@ use quorate_gateway::delivery::write_buffer::take_output;
 use quorate_gateway::native::encode::message_of;
 use quorate_gateway::session::inbox::wait_until;
 use quorate_gateway::session::open::Opened;
-use quorate_gateway::session::pulse::Pulse;
 use quorate_gateway::session::service::{
-    Closing, End, RequestedCommand, Response, Session, SessionEvent,
+    Closing, End, Pulse, RequestedCommand, Response, Session, SessionEvent,
 };
 use quorate_protocol::json::{self, ClientLine};
 use quorate_protocol::server_message::Acknowledgement;

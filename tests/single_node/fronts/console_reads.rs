@@ -180,10 +180,10 @@ async fn an_explanation_ends_at_its_limits() {
     let session = find(&mut admin, "watcher").await;
     let explained = explain(&mut admin, &session, "yard/255").await;
     assert_eq!(explained["subscription_count"], 257);
-    assert_eq!(explained["subscriptions"].as_array().unwrap().len(), 256);
+    assert_eq!(explained["subscriptions"].as_array().unwrap().len(), 257);
     assert_eq!(
         explained["subscriptions"][0]["topics"],
-        json!({ "matching": 50_000 / 256, "readable": 0, "is_cut": true })
+        json!({ "matching": 50_000 / 257, "readable": 0, "is_cut": true })
     );
     assert_eq!(explained["topic"]["is_subscribed"], true);
 }

@@ -2,7 +2,6 @@
 
 mod across;
 mod console_reads;
-mod control_clients;
 mod http2;
 mod json_front;
 mod mqtt;

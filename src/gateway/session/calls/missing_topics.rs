@@ -1,6 +1,6 @@
 //! Notifies handlers of selections that match no topic, so that they can add what is missing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,18 +34,19 @@ const POSTPONED_AT_ONCE: usize = 16;
 /// The pause before postponed notifications are sent. A burst of selections ends meanwhile, and handlers add topics.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The sessions with selections of which a handler could not be notified at once. Their selections are in the state, so each
-/// takes one entry here, however many it has.
+/// For each path with a handler, the sessions with selections of which it could not be notified at once. Their selections are
+/// in the state, so each session takes one entry, however many it has.
 #[derive(Debug, Default)]
 pub(crate) struct Postponed {
-    sessions: Mutex<BTreeSet<SessionId>>,
+    by_handler: Mutex<BTreeMap<Arc<str>, BTreeSet<SessionId>>>,
     added: Notify,
 }
 
 impl Postponed {
-    fn add(&self, context: &GatewayContext, sessions: &[SessionId]) {
+    fn add(&self, context: &GatewayContext, handler: &Arc<str>, sessions: &[SessionId]) {
         let view = context.replication.shared_view();
-        let mut waiting = self.sessions.lock();
+        let mut by_handler = self.by_handler.lock();
+        let waiting = by_handler.entry(Arc::clone(handler)).or_default();
         waiting.extend(sessions);
         if waiting.len() > 2 * view.sessions().len() {
             waiting.retain(|session| view.session(*session).is_some());
@@ -60,26 +61,50 @@ pub(crate) async fn send_postponed(context: Arc<GatewayContext>) {
     loop {
         postponed.added.notified().await;
         tokio::time::sleep(ROUND_PAUSE).await;
-        let sessions = std::mem::take(&mut *postponed.sessions.lock());
-        let mut sending = FuturesUnordered::new();
-        for session in sessions {
-            if sending.len() >= POSTPONED_AT_ONCE {
-                sending.next().await;
-            }
-            sending.push(notify_again(&context, session));
-        }
-        while sending.next().await.is_some() {}
+        let by_handler = std::mem::take(&mut *postponed.by_handler.lock());
+        let rounds =
+            by_handler.iter().map(|(handler, sessions)| send_round(&context, handler, sessions));
+        futures::future::join_all(rounds).await;
     }
 }
 
-async fn notify_again(context: &Arc<GatewayContext>, session: SessionId) {
+/// The round of a handler that is still busy ends early, so that it delays no other handler for long.
+async fn send_round(
+    context: &Arc<GatewayContext>,
+    handler: &Arc<str>,
+    sessions: &BTreeSet<SessionId>,
+) {
+    let mut sending = FuturesUnordered::new();
+    let mut is_busy = false;
+    for session in sessions {
+        if sending.len() >= POSTPONED_AT_ONCE {
+            is_busy |= sending.next().await == Some(false);
+        }
+        if is_busy {
+            context.calls.postponed.add(context, handler, &[*session]);
+        } else {
+            sending.push(notify_again(context, handler, *session));
+        }
+    }
+    while sending.next().await.is_some() {}
+}
+
+/// Returns whether the handler has been told of all of the session's selections.
+async fn notify_again(
+    context: &Arc<GatewayContext>,
+    handler: &Arc<str>,
+    session: SessionId,
+) -> bool {
     let selectors = context.replication.view().session(session).map(selectors_of);
     for selector in selectors.unwrap_or_default() {
-        if !notify(context, &[session], &selector).await.is_empty() {
-            return context.calls.postponed.add(context, &[session]);
+        let mut prefixes = handled_prefixes(context, &selector);
+        prefixes.retain(|_, nearest| nearest == handler);
+        if !notify(context, &[session], &selector, &prefixes).await {
+            return false;
         }
         tokio::task::coop::consume_budget().await;
     }
+    true
 }
 
 /// What a session selects; each selector once, in however many scopes it is.
@@ -107,55 +132,62 @@ pub(crate) fn selected(
     }
     // It has been parsed before.
     let Ok(selector) = Selector::parse(selector) else { return };
+    let prefixes = handled_prefixes(context, &selector);
     let Ok(permit) = context.permits.take_notice(holder) else {
-        return context.calls.postponed.add(context, &sessions);
+        for handler in prefixes.values() {
+            context.calls.postponed.add(context, handler, &sessions);
+        }
+        return;
     };
     let context = Arc::clone(context);
     let supervisor = context.supervisor.clone();
     let mut stop = supervisor.stop_signal();
     supervisor.spawn("missing topics", async move {
         tokio::select! {
-            untold = notify(&context, &sessions, &selector) => {
-                if !untold.is_empty() {
-                    context.calls.postponed.add(&context, &untold);
-                }
-            }
+            _ = notify(&context, &sessions, &selector, &prefixes) => {}
             () = stop.stopped() => {}
         }
         drop(permit);
     });
 }
 
-/// Returns the sessions for which a handler had no room or no time. An absent handler is
+/// The fixed parts of a selector that have a handler, each with the path of the nearest one.
+fn handled_prefixes(context: &GatewayContext, selector: &Selector) -> BTreeMap<String, Arc<str>> {
+    let view = context.replication.view();
+    let handlers = view.sessions().handlers();
+    // The whole tree has no handler.
+    let prefixes = selector.prefixes().filter(|prefix| !prefix.is_empty());
+    let handled = prefixes.filter_map(|prefix| {
+        let nearest = Arc::clone(handlers.upwards(HandlerKind::MissingTopics, &prefix).next()?.0);
+        Some((prefix, nearest))
+    });
+    handled.collect()
+}
+
+/// Postpones what a handler has no room or no time for, and returns whether there was no such thing. An absent handler is
 /// [reminded](super::reminders) when it returns.
 async fn notify(
     context: &Arc<GatewayContext>,
     sessions: &[SessionId],
     selector: &Selector,
-) -> Vec<SessionId> {
-    let prefixes: BTreeSet<String> = {
-        let view = context.replication.view();
-        let handlers = view.sessions().handlers();
-        let kind = HandlerKind::MissingTopics;
-        // The whole tree has no handler.
-        let prefixes = selector.prefixes().filter(|prefix| !prefix.is_empty());
-        prefixes.filter(|prefix| handlers.upwards(kind, prefix).next().is_some()).collect()
-    };
-    let mut untold = Vec::new();
+    prefixes: &BTreeMap<String, Arc<str>>,
+) -> bool {
     if prefixes.is_empty() || !is_missing(context, selector).await {
-        return untold;
+        return true;
     }
     // For all together: a handler that does not answer holds up no others for long.
     let deadline = context.clock.now() + NOTIFY_TIMEOUT;
+    let mut is_told = true;
     for session in sessions {
-        for prefix in &prefixes {
+        for (prefix, handler) in prefixes {
             let handled = notify_of(context, *session, selector, prefix, deadline).await;
             if matches!(handled, Handled::Busy | Handled::TimedOut) {
-                untold.push(*session);
+                context.calls.postponed.add(context, handler, &[*session]);
+                is_told = false;
             }
         }
     }
-    untold
+    is_told
 }
 
 /// Whether a selector matches no topic of either log.

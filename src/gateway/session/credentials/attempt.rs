@@ -31,6 +31,10 @@ const HANDLERS_TIME: Duration = Duration::from_millis(2_400);
 const TOKEN_AS_PASSWORD: &str = "the token in the password was not accepted; check that the security rules trust \
     its issuer (iss), and that the user name is not a stored principal";
 
+/// The least time for refusing a password while a handler is away. Only a stored principal's password is hashed then, and a
+/// quicker answer would tell that a name is not stored.
+const UNHEARD_TIME: Duration = Duration::from_millis(500);
+
 /// A client that shows a password, a token, or nothing.
 struct Attempt<'a> {
     context: &'a Arc<GatewayContext>,
@@ -79,7 +83,12 @@ pub(super) async fn by_password(
         return Err(attempt.refuse(None).await);
     }
     let mut unheard = None;
-    let refused = match attempt.decide(&mut unheard).await {
+    let began = context.clock.now();
+    let decided = attempt.decide(&mut unheard).await;
+    if unheard.is_some() && password.is_some() && !matches!(decided, Ok(Some(_))) {
+        tokio::time::sleep_until(began + UNHEARD_TIME).await;
+    }
+    let refused = match decided {
         Ok(Some(authenticated)) => return Ok(authenticated),
         Ok(None) => match unheard.take_if(|it| password.is_none() || !it.has_abstention) {
             // Nobody has judged a password, so there was no guess.

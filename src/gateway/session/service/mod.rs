@@ -13,6 +13,7 @@ mod expense;
 mod heartbeat;
 mod permission;
 mod publish_rate;
+mod pulse;
 mod reads;
 mod response;
 mod subscriptions;
@@ -21,6 +22,7 @@ mod unanswered_work;
 pub use self::end::{Closing, End};
 pub use self::event::{RequestedCommand, SessionEvent};
 pub use self::publish_rate::PublishRates;
+pub use self::pulse::Pulse;
 pub use self::response::Response;
 pub(super) use self::subscriptions::Events;
 pub use crate::session::calls::request_job::{RequestDone, RequestJob};
@@ -280,7 +282,7 @@ impl Session {
         Ok(())
     }
 
-    /// Its client has a handler or a lock, so its front has to keep track of its [pulse](crate::session::pulse).
+    /// Its client has a handler or a lock, so its front has to keep track of its [`Pulse`].
     #[must_use]
     pub fn is_watched(&self) -> bool {
         self.is_watched

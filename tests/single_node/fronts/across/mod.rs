@@ -1,5 +1,6 @@
 //! Rules that hold on every front.
 
+mod control_clients;
 mod publish_rate;
 mod stale_credentials;
 mod withdrawals;

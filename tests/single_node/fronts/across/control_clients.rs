@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::web_socket::{Page, serve_web};
+use crate::fronts::web_socket::{Page, serve_web};
 use crate::harness::{Node, PATIENCE, soon};
 
 const TAKEOVER: Duration = Duration::from_secs(10);
@@ -135,6 +135,23 @@ async fn a_burst_of_selections_loses_no_notification() {
         }
         wanted.extend(paths);
         desks.push(client);
+    }
+    while !wanted.is_empty() {
+        wanted.remove(&soon(missing.next()).await.unwrap().prefix);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_that_does_not_read_starves_no_other() {
+    let node = Node::start().await;
+    let (desk, stuck, healthy) = (node.client().await, node.client().await, node.client().await);
+    let _unread = stuck.missing_topics("a", Vec::new()).await.unwrap();
+    let mut missing = healthy.missing_topics("z", Vec::new()).await.unwrap();
+    let mut wanted: BTreeSet<String> = (0..20).map(|room| format!("z/{room}")).collect();
+    let paths: Vec<String> =
+        (0..900).map(|room| format!("a/{room}")).chain(wanted.clone()).collect();
+    for selected in join_all(paths.iter().map(|path| desk.select(path, path.as_str()))).await {
+        selected.unwrap();
     }
     while !wanted.is_empty() {
         wanted.remove(&soon(missing.next()).await.unwrap().prefix);

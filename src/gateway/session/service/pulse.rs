@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use super::{End, Session};
 use crate::session::registry::Ending;
-use crate::session::service::{End, Session};
 
 /// Heartbeats in a row without any packet from the client.
 const SILENT_BEATS_MAX: u32 = 3;
