@@ -47,8 +47,8 @@ public final class Client implements AutoCloseable {
         locks = new Locks(channel);
         if (listener != null) {
             isObserved = true;
-            channel.session.observers.add(state ->
-                    reported = reported.thenRunAsync(() -> Feed.guarded(listener, state), channel.threads::onWorker));
+            channel.session.listener = state ->
+                    reported = reported.thenRunAsync(() -> Feed.guarded(listener, state), channel.threads::onWorker);
         }
         stopped = channel.session
                 .ended

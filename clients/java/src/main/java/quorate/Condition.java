@@ -79,7 +79,7 @@ public final class Condition implements WriteOption {
         var compared = new Operand(operand);
         return new Condition(mapper -> {
             Value value = compared.value(mapper);
-            return value.type() == TopicType.JSON
+            return value.type() == TopicType.JSON && operator == Operator.IS
                     ? comparing("", wire, value.bare())
                     : Json.variant("value", "operator", wire, "value", value.typed());
         });

@@ -80,6 +80,9 @@ public final class Feed<T> implements Flow.Publisher<T>, Registration {
 
             @Override
             public void end(@Nullable Throwable failure) {
+                if (failure != null && listener instanceof TypedValues<?> typed) {
+                    typed.removeAll();
+                }
                 // The end of the session is reported once, and not for each of its feeds.
                 if (failure != null && !opened.isCompletedExceptionally() && !session.isClosing()) {
                     Threads.LOG.log(Level.WARNING, "a feed of session " + sessionId() + " has ended", failure);

@@ -4,7 +4,7 @@ package quorate;
 public enum SessionState {
     /** The first session is open. */
     OPENED,
-    /** The connection is lost, and calls wait. */
+    /** The connection is lost, or its node has no quorum or no disk space. Calls wait. */
     DISCONNECTED,
     /** The session continues on the same node. */
     RECONNECTED,

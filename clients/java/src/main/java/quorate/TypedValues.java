@@ -37,6 +37,11 @@ final class TypedValues<T> implements Consumer<Event> {
         }
     }
 
+    /** The feed has failed, so its values are no longer current. */
+    void removeAll() {
+        Set.copyOf(values.keySet()).forEach(path -> Feed.guarded(this::remove, path));
+    }
+
     private void update(Event.Update update) {
         String path = update.path();
         T value = converted(update);

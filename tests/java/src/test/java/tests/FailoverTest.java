@@ -11,8 +11,11 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import quorate.Client;
+import quorate.SessionState;
 import quorate.TopicType;
 import quorate.Value;
 import quorate.Verdict;
@@ -68,6 +71,27 @@ class FailoverTest extends ClusterCase {
         for (var device : fleet.entrySet()) {
             assertEquals(device.getKey().sessionId(), next(device.getValue()).asString());
         }
+    }
+
+    @Test
+    void aNodeWithoutAQuorumCountsAsDisconnected() throws Exception {
+        var state = new AtomicReference<SessionState>();
+        Client client = open(admin().onStateChange(state::set));
+        var others = Stream.of("n1", "n2", "n3")
+                .filter(node -> !node.equals(client.node()))
+                .toList();
+        try {
+            for (String node : others) {
+                signal("STOP", pid(node));
+            }
+            until(() -> state.get() == SessionState.DISCONNECTED);
+        } finally {
+            for (String node : others) {
+                signal("CONT", pid(node));
+            }
+        }
+        until(() -> state.get() != SessionState.DISCONNECTED);
+        client.set("quorate", 1).join();
     }
 
     @Test

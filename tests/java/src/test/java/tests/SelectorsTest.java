@@ -49,7 +49,8 @@ class SelectorsTest extends ClusterCase {
                 .toList();
         paths.forEach(path -> client.add(path, TopicType.INT64).join());
         String expressions = "ab? ab|b (ab|b) a.b \\d+ \\w+ \\W (?i)ab (?i)é \\p{Greek} \\p{IsGreek} \\pL \\p{Alpha}+"
-                + " \\p{Lowercase}+ \\p{Lu}+ a\\Q.\\Eb a\\Q.b a😀? . [a-z&&[^a]] []a] ^ab$ \\x61{1,2} a\\b.* .*/c a/.*";
+                + " \\p{Lowercase}+ \\p{Lu}+ a\\Q.\\Eb a\\Q.b a😀? . [a-z&&[^a]] []a] ^ab$ \\x61{1,2} a\\b.* .*/c a/.*"
+                + " (?<n_1>b)";
         for (String expression : expressions.split(" ", -1)) {
             for (String form : List.of("?%s", "*%s", "?%s/", "*%s/", "?%s//", "*%s//", "#dialect/b////?%s")) {
                 String text = form.formatted("dialect/" + expression);

@@ -147,6 +147,15 @@ class SlowListenersTest extends ClusterCase {
     }
 
     @Test
+    void aSubscriptionOpensBesideAFullQueue() throws Exception {
+        Client client = open(admin());
+        stalled(client, "unread");
+        client.set("beside", 1).join();
+        all(COUNT, number -> client.publish("unread", text(number)));
+        assertEquals(1, next(values(client, "beside")).asLong());
+    }
+
+    @Test
     void blockedAndSlowListenersLeaveTheOthersTheirTurn() throws Exception {
         Client client = open(admin());
         opened.add(() -> released.complete(true));

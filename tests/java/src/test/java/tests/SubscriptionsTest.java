@@ -16,8 +16,10 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.IntFunction;
@@ -31,6 +33,7 @@ import quorate.QuorateException;
 import quorate.SessionState;
 import quorate.Step;
 import quorate.TopicType;
+import quorate.Value;
 import quorate.Verdict;
 import quorate.Version;
 
@@ -107,14 +110,87 @@ class SubscriptionsTest extends ClusterCase {
         assertEquals(2 * ROWS + 1, next(batches).size());
 
         until(() -> states.contains(SessionState.RENEWED));
-        failure(QuorateException.PermissionDenied.class, safe.closed());
         assertEquals(2 * ROWS + 2, next(batches).size());
+        failure(QuorateException.PermissionDenied.class, safe.closed());
         all(ROWS, row -> writer.set("shift/" + row, 1));
         for (int row = 0; row < ROWS; row++) {
             String path = "shift/" + row;
             expect(rows.get(row), "+" + path, path + "=0", "current", "reset");
             expect(rows.get(row), "+" + path, path + "=0", "current", path + "=1");
         }
+    }
+
+    @Test
+    void aRenewalWaitsForTheRoleThatAControlClientGrants() throws Exception {
+        rules(
+                """
+                set authentication handlers ["system" "desks"]
+                set "CLIENT" path "book" permissions []
+                set "ADMINISTRATOR" path "book" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC SEND_TO_MESSAGE_HANDLER]
+                set "ADMINISTRATOR" path "book/open" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]
+                set "SEATED" path "book/open" permissions [SELECT_TOPIC]""");
+        opened.add(() -> rules("set authentication handlers []"));
+        Client control = open(admin());
+        int count = 100;
+        all(count, row -> control.set("book/" + row, row));
+        control.set("book/open", 7).join();
+        control.set("book/state", "here").join();
+        var logins = new AtomicInteger();
+        control.handleAuthentication(
+                        "desks",
+                        login -> logins.incrementAndGet() == 1
+                                ? Verdict.allow("ADMINISTRATOR").validFor(Duration.ofSeconds(15))
+                                : Verdict.allow("SEATED"))
+                .join();
+        Client desk = open(admin().password("eve", "x"));
+        var shown = new ConcurrentHashMap<String, Long>();
+        var feeds = all(
+                count,
+                row -> desk.subscribe(
+                        ">book/" + row,
+                        Long.class,
+                        (path, previous, value) -> shown.compute(path, (same, former) -> value)));
+        desk.requests().handle("book/echo", request -> request.value()).join();
+        desk.setWill("book/state", "gone", Duration.ofMinutes(1)).join();
+        until(() -> shown.size() == count);
+
+        until(shown::isEmpty);
+        feeds.get(0).close();
+        var readLater = values(desk, ">book/open");
+        var session = control.sessions().byId(desk.sessionId());
+        session.changeRoles(List.of(), List.of("ADMINISTRATOR")).join();
+        assertEquals(7, next(readLater).asLong());
+        until(() -> shown.size() == count - 1);
+        assertEquals(9, shown.get("book/9"));
+        until(() -> control.requests()
+                .send("book/echo", 1)
+                .handle((answer, error) -> error == null)
+                .join());
+
+        // The end of the first session has published its will.
+        control.set("book/state", "here").join();
+        var state = values(control, ">book/state");
+        session.close().join();
+        assertEquals(List.of(Value.of("here"), Value.of("gone")), List.of(next(state), next(state)));
+        until(shown::isEmpty);
+    }
+
+    @Test
+    void aSubscriptionAfterAReplayGetsTheValuesFromBeforeIt() throws Exception {
+        Client writer = open(admin());
+        writer.set("older/quiet", 7).join();
+        writer.add("older/unset", TopicType.INT64).join();
+        Version start = writer.set("older/busy", 1).join().orElseThrow();
+        writer.set("older/busy", 2).join();
+        Client client = open(admin().startFrom(start));
+        var replayed = values(client, "?older/");
+        assertEquals(2, next(replayed).asLong());
+        var later = events(client.subscribe("#older/quiet////older/unset").join());
+        writer.set("older/quiet", 8).join();
+        var expected = List.of("+older/quiet", "older/quiet=7", "+older/unset", "current", "older/quiet=8");
+        until(() -> later.contains("older/quiet=8"));
+        assertEquals(Set.copyOf(expected), Set.copyOf(later));
+        assertEquals(8, next(replayed).asLong());
     }
 
     @Test
@@ -232,10 +308,10 @@ class SubscriptionsTest extends ClusterCase {
 
         Client client = open(admin().startFrom(start).timeout(Duration.ofMinutes(2)));
         var feed = client.subscribe("?past/").join();
-        var later = client.subscribe("unchanged");
         String first = client.node();
         kill(first);
         until(() -> !client.node().equals(first));
+        var later = client.subscribe("unchanged");
         var events = new LinkedBlockingQueue<Event>();
         feed.listen(events::add);
         var replayed = new ArrayList<Event>();

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.math.BigDecimal;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -57,6 +58,23 @@ class ValuesTest extends ClusterCase {
                             .value());
             assertEquals(value, client.requests().send("echo", value).join());
         }
+    }
+
+    @Test
+    void aDecimalIsComparedWithATopicOfAnyType() {
+        Client client = open(admin());
+        var limit = new BigDecimal("5.5");
+        for (Value five : List.of(Value.of(5), Value.of(5.0), Value.json("5"))) {
+            String path = "compared/" + five.type();
+            client.set(path, five).join();
+            failure(
+                    QuorateException.ConditionFailed.class,
+                    client.set(path, 6, Condition.value(Condition.Operator.GREATER, limit)));
+            client.set(path, 6, Condition.value(Condition.Operator.LESS, limit)).join();
+        }
+        client.set("compared/flag", true).join();
+        client.set("compared/flag", false, Condition.value(Condition.Operator.EQUAL, true))
+                .join();
     }
 
     @Test

@@ -28,8 +28,6 @@ public final class Channel {
 
     private static final long RETRY_MS = 100;
     private static final int CALL_OVERHEAD_BYTES = 384;
-    /** A session has one will, so this registration replaces the former one. */
-    private static final String WILL = "{\"set_will\"";
 
     /**
      * Only the program's calls are refused at the buffer's limit. A login continues during a close, because changes may
@@ -87,12 +85,7 @@ public final class Channel {
     /** Sends a command that each new session repeats. {@code refused} learns of a repeat that fails. */
     public CompletableFuture<Answer> register(Object command, Consumer<Throwable> refused) {
         return limited(enter(() -> Json.write(command), Origin.LIBRARY, (text, answer) -> {
-            answer.thenRun(() -> {
-                if (text.startsWith(WILL)) {
-                    session.registrations.keySet().removeIf(known -> known.startsWith(WILL));
-                }
-                session.registrations.put(text, refused);
-            });
+            answer.thenRun(() -> session.registrations.add(text, refused));
             insist(text, answer);
         }));
     }

@@ -19,7 +19,6 @@ final class Dispatcher {
     private static final long MOMENT_NS = TimeUnit.MILLISECONDS.toNanos(10);
     private static final long WATCH_NS = PATIENCE_NS / 4;
     private static final int SLOW_FEEDS_MAX = 64;
-    private static final ThreadLocal<Boolean> IS_LISTENING = ThreadLocal.withInitial(() -> false);
 
     private final Threads threads;
     private final Runnable onRoom;
@@ -41,11 +40,6 @@ final class Dispatcher {
     Dispatcher(Threads threads, Runnable onRoom) {
         this.threads = threads;
         this.onRoom = onRoom;
-    }
-
-    /** Returns whether the caller is a listener. */
-    static boolean isListening() {
-        return IS_LISTENING.get();
     }
 
     synchronized long queuedBytes() {
@@ -99,24 +93,19 @@ final class Dispatcher {
     }
 
     private void work(long own) {
-        IS_LISTENING.set(true);
-        try {
-            Inbox<?> inbox = null;
-            while (true) {
-                Runnable call;
-                synchronized (this) {
-                    inbox = own == shift || inbox == null ? nextInOrder() : stayWith(inbox);
-                    if (inbox == null) {
-                        return;
-                    }
-                    call = inbox.take();
+        Inbox<?> inbox = null;
+        while (true) {
+            Runnable call;
+            synchronized (this) {
+                inbox = own == shift || inbox == null ? nextInOrder() : stayWith(inbox);
+                if (inbox == null) {
+                    return;
                 }
-                call.run();
-                // An interrupt is meant for one call.
-                Thread.interrupted();
+                call = inbox.take();
             }
-        } finally {
-            IS_LISTENING.remove();
+            call.run();
+            // An interrupt is meant for one call.
+            Thread.interrupted();
         }
     }
 

@@ -75,8 +75,8 @@ final class EventFlow {
     }
 
     private boolean mayProceed() {
-        // A listener that waits for a subscription cannot make the room that its initial values need.
-        long limit = subscriptions.isAwaitedByListener() ? session.settings.bufferBytes() : QUEUED_BYTES_MAX;
+        // The code that waits for a subscription may be the only one that could make room for its initial values.
+        long limit = Math.max(QUEUED_BYTES_MAX, subscriptions.isAnyOpening() ? session.settings.bufferBytes() : 0);
         return !deliveries.awaitsAnswer() && session.dispatcher.hasRoom(limit);
     }
 

@@ -21,6 +21,7 @@ public final class Failures {
     public static final int CREDENTIALS_EXPIRED = 225;
     public static final int VALUE_TOO_LARGE = 308;
     public static final int TOO_EXPENSIVE = 321;
+    public static final int PERMISSION_DENIED = 401;
     public static final int BAD_CREDENTIALS = 402;
     public static final int TOKEN_EXPIRED = 408;
     public static final int DRAINING = 505;

@@ -120,6 +120,11 @@ public final class Selector {
             if (name.startsWith("{") && !name.startsWith("{Is") && source.contains(name)) {
                 return compile(source.replace(name, "{Is" + name.substring(1)));
             }
+            // A node allows more characters in the name of a group, which has no effect on a match.
+            String unnamed = source.replaceFirst("\\(\\?P?<\\w+>", "(");
+            if (!unnamed.equals(source)) {
+                return compile(unnamed);
+            }
             throw Failures.of(
                     INVALID, "the selector has the invalid expression " + source + ": " + error.getDescription());
         }

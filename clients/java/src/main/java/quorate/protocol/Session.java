@@ -3,9 +3,7 @@ package quorate.protocol;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.MissingNode;
 import java.lang.System.Logger.Level;
-import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -38,6 +36,8 @@ public final class Session {
     public final Set<Consumer<SessionState>> observers = ConcurrentHashMap.newKeySet();
 
     public final Subscriptions subscriptions;
+    /** The program's observer. Unlike the others, it also takes a suspended session for disconnected. */
+    public volatile Consumer<SessionState> listener = state -> {};
 
     final Settings settings;
     final Dispatcher dispatcher;
@@ -46,8 +46,8 @@ public final class Session {
     final List<Reads> reads =
             Arrays.stream(Read.Kind.values()).map(kind -> new Reads(this, kind)).toList();
     final EventFlow events;
-    /** The commands that a new session repeats, each with the receiver of its refusal. */
-    final Map<String, Consumer<Throwable>> registrations = new LinkedHashMap<>();
+    final Registrations registrations = new Registrations(this);
+    final Retries retries;
 
     Search search;
 
@@ -65,11 +65,11 @@ public final class Session {
 
     private final Compaction compaction = new Compaction(this);
     private final AtomicInteger generation = new AtomicInteger();
-    private final List<CompletableFuture<Answer>> restoring = new ArrayList<>();
     private CompletableFuture<Boolean> opening = new CompletableFuture<>();
     private Object credentials = "anonymous";
     private volatile String id = "";
     private volatile String node = "";
+    private @Nullable SessionState reported;
     private long greetedAt;
     private long leaveAt = Long.MAX_VALUE;
     private long answeredAt;
@@ -80,6 +80,7 @@ public final class Session {
     public Session(Settings settings, @Nullable Position start) {
         this.settings = settings;
         search = new Search(this, settings);
+        retries = new Retries(settings.threads());
         dispatcher = new Dispatcher(settings.threads(), this::readLines);
         subscriptions = new Subscriptions(this, start != null);
         events = new EventFlow(this, subscriptions, start);
@@ -154,16 +155,7 @@ public final class Session {
     /** Gives a new session the selections and the handlers of the old one, and lets calls continue. */
     void restore() {
         subscriptions.restore();
-        registrations.forEach((command, refused) -> {
-            var answer = new CompletableFuture<Answer>();
-            answer.whenComplete((accepted, error) -> {
-                if (error != null && !answer.isCancelled()) {
-                    refused.accept(error);
-                }
-            });
-            restoring.add(answer);
-            outbox.addFirst(new Outbox.Command(command, Long.MAX_VALUE, true, answer));
-        });
+        registrations.restore();
         release();
         tell(SessionState.RENEWED);
     }
@@ -174,7 +166,7 @@ public final class Session {
                 "version",
                 1,
                 "client",
-                "java/0.1",
+                "java/0.2",
                 "features",
                 FEATURES + (events.wantsDeltas ? DELTAS : 0),
                 "properties",
@@ -258,8 +250,8 @@ public final class Session {
         detach();
         isHeld = true;
         generation.incrementAndGet();
-        restoring.forEach(answer -> answer.cancel(false));
-        restoring.clear();
+        retries.clear();
+        registrations.suspend();
         opening.completeExceptionally(error);
         if (!isReplaced) {
             finish(error);
@@ -288,6 +280,14 @@ public final class Session {
     void tell(SessionState state) {
         Threads.LOG.log(Level.DEBUG, "session {0} on {1}: {2}", id, node, state);
         observers.forEach(observer -> observer.accept(state));
+        report(state);
+    }
+
+    private void report(SessionState state) {
+        if (state != SessionState.DISCONNECTED || state != reported) {
+            reported = state;
+            listener.accept(state);
+        }
     }
 
     private void finish(QuorateException error) {
@@ -356,8 +356,14 @@ public final class Session {
             boolean isStopping = line.at("/suspended/code").asInt() == Failures.DRAINING;
             leaveAt = Threads.now()
                     + (isStopping ? 0 : line.at("/suspended/retry_ms").asLong());
+            if (!isStopping && !isLeaving && reported != null && reported != SessionState.EXPIRED) {
+                report(SessionState.DISCONNECTED);
+            }
         } else if (line.has("resumed")) {
             leaveAt = Long.MAX_VALUE;
+            if (reported == SessionState.DISCONNECTED) {
+                report(SessionState.RECONNECTED);
+            }
             outbox.proceed();
         } else if (line.has("close")) {
             lost(Failures.of(line.path("close")));

@@ -20,6 +20,9 @@ public final class Subscription {
     /** It has the current values, and receives the later events. */
     boolean isActive;
 
+    /** A renewal has selected it, and the new session has not been granted that yet. */
+    boolean isRestoring;
+
     boolean isClosed;
     boolean isTooLarge;
     boolean owesCurrent;

@@ -34,6 +34,8 @@ public final class Subscriptions {
     private final List<Subscription> fallbacks = new ArrayList<>();
     /** Their selections wait for a new session, or for the end of a replay. */
     private final Set<Subscription> unsent = new LinkedHashSet<>();
+    /** Their selections wait for values that are older than the replay. */
+    private final Set<Subscription> fetching = new HashSet<>();
     /** They begin as soon as no initial value is outstanding. */
     private final Set<Subscription> due = new LinkedHashSet<>();
     /** They have had a reset, and wait for the current values. */
@@ -48,29 +50,29 @@ public final class Subscriptions {
     private @Nullable Delivery missedStart;
 
     private long scopes;
-    private int awaitedByListeners;
+    private int opening;
     private boolean wantsStart;
+    private boolean lacksOlderValues;
     private boolean hasBegun;
     private boolean isSuspended;
     private boolean owesCurrent;
 
     Subscriptions(Session session, boolean wantsStart) {
         this.session = session;
-        this.wantsStart = wantsStart;
+        this.wantsStart = lacksOlderValues = wantsStart;
     }
 
     /** Selects the topics of a subscription. Any thread may call this. */
     public void select(Subscription subscription) {
-        boolean isListener = Dispatcher.isListening();
         admit(subscription, () -> {
             subscription.scope = "feed-" + ++scopes;
             routes.add(subscription, requireNonNull(subscription.selector));
             long limitMs = session.settings.timeout().toMillis();
             Future<?> timer = session.threads().after(limitMs, () -> fail(subscription, timeout(limitMs)));
-            awaitedByListeners += isListener ? 1 : 0;
+            opening++;
             subscription.opened.whenComplete((current, error) -> {
                 timer.cancel(false);
-                awaitedByListeners -= isListener ? 1 : 0;
+                opening--;
             });
             unsent.add(subscription);
         });
@@ -107,8 +109,8 @@ public final class Subscriptions {
                 (closed, error) -> session.threads().onLoop(() -> close(subscription)));
     }
 
-    boolean isAwaitedByListener() {
-        return awaitedByListeners > 0;
+    boolean isAnyOpening() {
+        return opening > 0;
     }
 
     boolean hasOpenBatch() {
@@ -158,7 +160,7 @@ public final class Subscriptions {
         while (!unsent.isEmpty() && (replaying == null || !deliveries.isReplaying())) {
             Subscription next = takeFirst(unsent);
             replaying = deliveries.isReplaying() ? next : null;
-            session.outbox.add(selection(next));
+            send(next);
         }
         while (!due.isEmpty() && deliveries.isLive()) {
             begin(takeFirst(due));
@@ -189,6 +191,7 @@ public final class Subscriptions {
     /** The session has ended, and its selections with it. */
     void suspend() {
         isSuspended = true;
+        fetching.clear();
         List.copyOf(unanswered.values()).forEach(answer -> answer.cancel(false));
         List.copyOf(closing).forEach(this::release);
         all.stream().filter(one -> one.selector != null).forEach(unsent::add);
@@ -198,6 +201,7 @@ public final class Subscriptions {
     void restore() {
         reset(new Delivery(Kind.RESET, "session_renewed"));
         due.clear();
+        unsent.forEach(one -> one.isRestoring = one.opened.isDone());
         var newestFirst = new ArrayList<>(all);
         Collections.reverse(newestFirst);
         newestFirst.stream().filter(unsent::remove).forEach(one -> session.outbox.addFirst(selection(one)));
@@ -224,6 +228,7 @@ public final class Subscriptions {
         // A session without events is reset when it moves, which is no news.
         boolean isNews = hasBegun || wantsStart || !routes.topics().isEmpty();
         missedStart = wantsStart ? reset : null;
+        lacksOlderValues = false;
         routes.forgetTopics();
         for (Subscription subscription : List.copyOf(all)) {
             subscription.loadedBytes = 0;
@@ -319,7 +324,10 @@ public final class Subscriptions {
         List.of(unfiltered, fallbacks, due, reloading, openBatches).forEach(some -> some.remove(subscription));
         if (subscription.selector != null) {
             closing.add(subscription);
-            if (unsent.remove(subscription) || session.end != null) {
+            if (unsent.remove(subscription)
+                    || fetching.remove(subscription)
+                    || session.retries.cancel(subscription)
+                    || session.end != null) {
                 release(subscription);
             } else {
                 deselect(subscription);
@@ -328,13 +336,44 @@ public final class Subscriptions {
         settle();
     }
 
+    private void send(Subscription subscription) {
+        Selector selector = requireNonNull(subscription.selector);
+        boolean mayLack = lacksOlderValues && !subscription.equals(replaying);
+        var older = new OlderValues(session, mayLack ? routes.matching(selector) : List.of());
+        if (!older.areNeeded()) {
+            session.outbox.add(selection(subscription));
+            return;
+        }
+        fetching.add(subscription);
+        older.load(selector, null).whenComplete((loaded, error) -> {
+            if (error != null && fetching.contains(subscription)) {
+                fail(subscription, Failures.cause(error));
+            } else if (fetching.remove(subscription)) {
+                session.outbox.add(selection(subscription));
+            }
+        });
+    }
+
+    private void beginSoon(Subscription subscription) {
+        if (!subscription.isClosed && !subscription.isActive) {
+            due.add(subscription);
+        }
+    }
+
     private Outbox.Command selection(Subscription subscription) {
         Runnable done = () -> {
-            if (!subscription.isClosed) {
-                due.add(subscription);
-            }
+            subscription.isRestoring = false;
+            beginSoon(subscription);
+            session.retries.accepted(subscription);
         };
         return change(subscription, requireNonNull(subscription.selector).text, true, done, error -> {
+            if (subscription.isRestoring
+                    && !subscription.isClosed
+                    && session.retries.defer(subscription, error, () -> send(subscription))) {
+                // It continues without its topics, so that the program does not take their old values for current.
+                beginSoon(subscription);
+                return;
+            }
             int code = Failures.code(error);
             if (subscription.equals(replaying)) {
                 replaying = null;
