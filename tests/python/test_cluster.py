@@ -120,6 +120,22 @@ class Calls(ClusterCase):
             self.assertGreater(client._session.search.welcome["epoch"], 1)
             await client.close()
 
+    async def test_the_last_lines_of_an_abandoned_connection_do_not_stop_the_search(self) -> None:
+        session = self.client._session
+        link = session.outbox.link
+        assert link
+        receive = link.receive
+
+        async def abandon(timeout: float) -> bool:
+            if has_lines := await receive(timeout):
+                session._lost({"code": 506})
+            return has_lines
+
+        with patch.object(link, "receive", abandon):
+            while session.outbox.link is link:
+                await self.client.set("abandoned", 1, timeout=20)
+        self.assertGreater(session.search.welcome["epoch"], 1)
+
     def cut_after(self, client: quorate.Client, lines: int) -> None:
         session, take = client._session, client._session._take
 

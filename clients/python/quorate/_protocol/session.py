@@ -304,6 +304,8 @@ class Session:
                 link.silence += 1
                 late = (link.idle_ms / 1000 / TICK_S or beat) + beat / 4
                 has_lines = await link.receive(TICK_S)
+                if link is not self.outbox.link:
+                    return  # Its last lines must not end the search for another connection.
                 if link.notice_progress() or has_lines:
                     if link.pinged:
                         self._patience = min(PATIENCE_TICKS_MIN * (link.silence - link.pinged), PATIENCE_TICKS_MAX)
