@@ -12,6 +12,7 @@ import quorate.protocol.Failures;
 import quorate.protocol.Json;
 import quorate.protocol.Read;
 import quorate.protocol.Result;
+import quorate.protocol.Retries;
 import quorate.protocol.Threads;
 
 /** Fetches the logins for an authentication handler. It serves for as long as it holds the lock of its instance. */
@@ -25,6 +26,10 @@ final class Authenticator implements Registration {
     private final Semaphore running = new Semaphore(RUNNING_MAX);
     private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
     private volatile LockClaim claim;
+    /** The generation of the last session that has had the permission. */
+    private int permittedIn;
+
+    private long waitedMs;
 
     Authenticator(Channel channel, Locks locks, String name, AuthenticationHandler handler) {
         this.channel = channel;
@@ -32,6 +37,7 @@ final class Authenticator implements Registration {
         this.name = name;
         this.handler = handler;
         claim = newClaim();
+        permittedIn = channel.session.generation();
     }
 
     Registration start() {
@@ -70,12 +76,7 @@ final class Authenticator implements Registration {
     private void serve() {
         try {
             while (!ended.isDone()) {
-                if (claim.lost.isDone() || !poll(true)) {
-                    claim.giveUp();
-                    Failures.await(channel.pause());
-                    claim = newClaim();
-                    Failures.await(claim.acquired);
-                }
+                serveOnce();
             }
         } catch (RuntimeException error) {
             if (!channel.session.isClosing() && ended.completeExceptionally(error)) {
@@ -83,6 +84,28 @@ final class Authenticator implements Registration {
             }
         } finally {
             claim.giveUp();
+        }
+    }
+
+    private void serveOnce() {
+        try {
+            if (claim.lost.isDone() || !poll(true)) {
+                claim.giveUp();
+                Failures.await(channel.pause());
+                claim = newClaim();
+                Failures.await(claim.acquired);
+            } else {
+                permittedIn = channel.session.generation();
+                waitedMs = 0;
+            }
+        } catch (QuorateException.PermissionDenied denied) {
+            // A control client may be about to grant a renewed session its role.
+            if (permittedIn == channel.session.generation() || waitedMs >= Retries.PATIENCE_MS) {
+                throw denied;
+            }
+            claim.giveUp();
+            waitedMs += Retries.PAUSE_MAX_MS;
+            Failures.await(channel.pause(Retries.PAUSE_MAX_MS));
         }
     }
 

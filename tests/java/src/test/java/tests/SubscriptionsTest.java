@@ -151,10 +151,14 @@ class SubscriptionsTest extends ClusterCase {
                         Long.class,
                         (path, previous, value) -> shown.compute(path, (same, former) -> value)));
         desk.requests().handle("book/echo", request -> request.value()).join();
+        var deputy =
+                desk.handleAuthentication("deputy", login -> Verdict.abstain()).join();
         desk.setWill("book/state", "gone", Duration.ofMinutes(1)).join();
         until(() -> shown.size() == count);
 
         until(shown::isEmpty);
+        // By now, everything has been refused at least once.
+        Thread.sleep(1_000);
         feeds.get(0).close();
         var readLater = values(desk, ">book/open");
         var session = control.sessions().byId(desk.sessionId());
@@ -162,6 +166,7 @@ class SubscriptionsTest extends ClusterCase {
         assertEquals(7, next(readLater).asLong());
         until(() -> shown.size() == count - 1);
         assertEquals(9, shown.get("book/9"));
+        assertFalse(deputy.closed().isDone());
         until(() -> control.requests()
                 .send("book/echo", 1)
                 .handle((answer, error) -> error == null)

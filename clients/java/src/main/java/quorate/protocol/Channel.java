@@ -137,7 +137,8 @@ public final class Channel {
         return pause(RETRY_MS);
     }
 
-    CompletableFuture<?> pause(long milliseconds) {
+    /** Waits this long, or until the session has ended. */
+    public CompletableFuture<?> pause(long milliseconds) {
         var paused = new CompletableFuture<Boolean>();
         threads.after(milliseconds, () -> paused.complete(true));
         return CompletableFuture.anyOf(paused, session.ended);

@@ -13,10 +13,11 @@ import org.jspecify.annotations.Nullable;
  * moment later. A node slows a session after many refusals, so each round tries one command, and the others follow its
  * success. The loop owns the state.
  */
-final class Retries {
+public final class Retries {
+    public static final long PAUSE_MAX_MS = 2_000;
+    public static final long PATIENCE_MS = 30_000;
+
     private static final long FIRST_PAUSE_MS = 100;
-    private static final long PAUSE_MAX_MS = 2_000;
-    private static final long PATIENCE_MS = 30_000;
 
     private final Threads threads;
     private final Map<Object, Runnable> waiting = new LinkedHashMap<>();
