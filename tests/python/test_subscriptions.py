@@ -89,6 +89,28 @@ class OneSession(SubscriptionCase):
         self.assertEqual(await until("unsubscribed", narrow), ["odds/a=3"])
         self.assertEqual([event async for event in wide], [])
 
+    async def test_a_cleared_topic_has_no_initial_value_for_a_second_subscription(self) -> None:
+        async with self.admin.subscribe("?cleared/") as first:
+            await self.admin.set("cleared/json", None)
+            for value in (1, None):
+                await self.admin.set("cleared/int64", value, type="int64")
+            self.assertEqual([(await next_value(first)).value for _ in range(3)], [None, 1, None])
+            expected = ["subscribed cleared/int64", "subscribed cleared/json", "cleared/json=None"]
+            for client in (self.admin, await self.connect()):
+                self.assertCountEqual(await until("initial", await client.subscribe("?cleared/")), expected)
+
+    async def test_a_subscription_that_opens_during_a_reconnect_begins_with_the_current_value(self) -> None:
+        await self.admin.set("moving", 1)
+        client = await self.connect()
+        await client.subscribe("moving")
+        self.relay.loses_answers = True
+        await self.admin.set("moving", 2)
+        opening = asyncio.ensure_future(client.subscribe("moving"))
+        await asyncio.sleep(0.5)
+        self.relay.cut()
+        self.relay.mend()
+        self.assertEqual(await until("initial", await opening), ["subscribed moving", "moving=2"])
+
     async def test_scrolling_leaves_nothing_behind(self) -> None:
         await self.admin.set("scrolled", 1)
         client = await self.connect()

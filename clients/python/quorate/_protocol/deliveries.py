@@ -169,9 +169,8 @@ class Deliveries:
                 self._cover(request)
 
     def _cover(self, request: int) -> None:
-        if not (change := self._changes[request]).is_delivered:
+        if not self._changes[request].is_delivered:
             self._covered.add(request)
-            self._subscriptions.attach(change.subscriber)
 
     def _delivered(self) -> None:
         """Several changes can have their initial values in common."""
@@ -192,4 +191,6 @@ class Deliveries:
         self._covered.discard(request)
         if change.index:
             del self._changes[request]
+        # A covered selection has no place of its own among the events, and until now the topics may have been outdated.
+        self._subscriptions.attach(change.subscriber)
         self._subscriptions.selected(change.subscriber)

@@ -57,6 +57,11 @@ class Update:
         return self.topic.is_retained and not self.is_transient
 
     @property
+    def clears(self) -> bool:
+        """Whether it leaves the topic without a value. Only in JSON is null a value."""
+        return self.topic.type != "json" and self.text.startswith(b"null")
+
+    @property
     def is_skippable(self) -> bool:
         """Whether a node could skip it: `src/gateway/delivery/journal_cursor/conflation.rs`."""
         return self.is_single and self.topic.is_conflated and self.is_stored

@@ -83,7 +83,7 @@ class Subscriptions:
             if not subscriber.has_ended:
                 topic.queues += (subscriber,)
                 subscriber.add(Event("subscribed", topic.path))
-                if topic.newest and topic.is_retained:
+                if topic.newest and topic.is_retained and not topic.newest.clears:
                     subscriber.add(topic.newest, is_initial=True)
 
     def selected(self, subscriber: Subscriber | None) -> None:
