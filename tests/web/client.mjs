@@ -488,6 +488,17 @@ describe('client', { concurrency: true }, () => {
       assert.throws(() => session.on('?(?=a)[//', () => {}), { name: 'InvalidSelector', code: 309 });
     }));
 
+  test('a subscription reports the end of its session, before or after it was made', () =>
+    withSession(async (session, link) => {
+      const subscribe = () => new Promise((resolve) => session.on('a', () => {}, resolve));
+      const pending = subscribe();
+      await link.lines.next('a selection');
+      link.send({ close: { code: 221 } });
+      assert.equal((await pending).code, 221);
+      assert.equal((await subscribe()).code, 221);
+      assert.equal((await new Promise((failed) => session.watchSeries('a', () => {}, { failed }))).code, 221);
+    }));
+
   test('many events of one position are reported again and again', () =>
     withSession(async (session, link) => {
       session.select('?a//');

@@ -20,8 +20,9 @@ export class SeriesWatch {
   /** @param {Own.Channel} channel @param {Own.Given<'watchSeries'>} given */
   constructor(channel, ...[path, receive, { last = 50, keep = 1_000, failed = throwLater } = {}]) {
     if (!(last >= 1)) throw new RangeError('last must be at least 1');
+    const hasFailed = Boolean(channel.over?.error);
     /** @param {Api.Error} error */
-    const fail = (error) => channel.isOpen && failed(error);
+    const fail = (error) => (hasFailed || channel.isOpen) && failed(error);
     this.#options = { path, receive, last, keep: Math.max(keep, last), fail };
     this.#reads = channel.reads;
     const loaded = () => this.#load || this.#newest !== undefined || this.#reload();

@@ -162,7 +162,12 @@ export class Subscriptions {
       const load = () => isActive && loaded();
       this.deliveries.whenDelivered(entry.number, () => this.whenConsistent(load));
     };
-    select().catch((error) => this.#channel.over || failed(error));
+    const hasFailed = Boolean(this.#channel.over?.error);
+    select().catch((error) => {
+      if (hasFailed || !this.#channel.over) failed(error);
+      // The event `closed` reports a later end too, so it is no uncaught error.
+      else if (this.#channel.over.error) lost(error);
+    });
     return () => {
       if (!isActive) return;
       isActive = false;
