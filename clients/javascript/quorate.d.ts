@@ -656,7 +656,7 @@ export class Session extends EventTarget {
     change: { set?: Record<string, string | string[]>; remove?: string[]; addRoles?: string[]; removeRoles?: string[] },
   ): Promise<number>;
 
-  /** Subscribes other sessions to topics, or unsubscribes them; returns how many have changed. */
+  /** Subscribes other sessions to topics, or unsubscribes them, by default in all scopes; returns how many have changed. */
   selectFor(sessions: Sessions, selector: string, options?: { scope?: string }): Promise<number>;
   deselectFor(sessions: Sessions, selector: string, options?: { scope?: string }): Promise<number>;
 

@@ -330,7 +330,7 @@ export class Session extends EventTarget {
 
   /** @type {Api.Session['deselectFor']} */
   async deselectFor(sessions, selector, options = {}) {
-    const { scope = '' } = vetted('selectFor', options);
+    const { scope } = vetted('selectFor', options);
     return this.#control.apply(this.#channel, sessions, { select: { scope, selector: withoutWildcards(selector), select: false } });
   }
 
