@@ -3,9 +3,9 @@
 import { readFile } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { QuorateError, connect } from 'quorate';
+import { QuorateError, Rejection, connect } from 'quorate';
 
-/** @import { Condition, Job, Lock, Options, Session, Step, TopicType } from 'quorate' */
+/** @import { Condition, Job, Lock, Options, Session, Step } from 'quorate' */
 /** @typedef {Record<string, any>} Json */
 
 const DEADLINE = 506;
@@ -19,16 +19,12 @@ const sessions = {};
 const locks = {};
 /** @type {Record<string, { close(): unknown }>} */
 const streams = {};
+/** @type {Record<string, () => Promise<void>>} */
+const paused = {};
 
 /** @type {(message: Json) => void} */
 const send = (message) =>
   console.log(JSON.stringify(message, (_, value) => (typeof value === 'bigint' ? Number(value) : value)));
-
-/** @type {(value: unknown) => TopicType} */
-const typeOf = (value) => {
-  if (typeof value === 'number') return Number.isInteger(value) ? 'int64' : 'double';
-  return typeof value === 'string' ? 'string' : 'json';
-};
 
 /** @type {(call: Json) => Options} */
 const optionsOf = ({ principal, password, ...call }) => ({
@@ -52,9 +48,10 @@ const conditionOf = (when) => {
 };
 
 /** @type {(step: Json) => Step} */
-const stepOf = ({ action, path, when, value }) => ({
+const stepOf = ({ action, path, when, value, existing }) => ({
   [action]: path,
-  ...(value !== undefined && { value, type: typeOf(value) }),
+  ...(value !== undefined && { value }),
+  ...(existing && { create: false }),
   ...(when && { condition: conditionOf(when) }),
 });
 
@@ -62,6 +59,7 @@ const stepOf = ({ action, path, when, value }) => ({
 const subscribe = (session, selector, emit) =>
   new Promise((resolve, reject) => {
     session.addEventListener('reset', () => emit({ kind: 'reset' }));
+    session.addEventListener('closed', () => emit({ kind: 'ended' }));
     const close = session.on(
       selector,
       (_path, _value, event) => event.reason === 'reset' || emit({ ...event, kind: event.type }),
@@ -70,9 +68,39 @@ const subscribe = (session, selector, emit) =>
     );
   });
 
+/** @type {(session: Session, call: Json) => Promise<void>} */
+const pause = async (session, { path, stream }) => {
+  const events = session.events();
+  await subscribe(session, `>${path}`, () => {});
+  paused[stream] = async () => {
+    for await (const event of events) {
+      const isWanted = event.type === 'lagged' || (event.type === 'value' && event.path === path);
+      if (isWanted) send({ stream, event: { ...event, kind: event.type } });
+    }
+  };
+};
+
+/** @type {(session: Session, stream: string) => Promise<void>} */
+const reportBatches = async (session, stream) => {
+  for await (const batch of session.batches()) {
+    const values = batch.flatMap((event) => (event.type === 'value' ? [event.value] : []));
+    if (values.length > 0) send({ stream, event: { values } });
+  }
+};
+
+/** @type {(session: Session, call: Json) => Promise<number>} */
+const control = (session, call) => {
+  const target = call.id ?? { filter: call.filter };
+  if (call.close) return session.closeSessions(target);
+  if (call.subscribe) return session.selectFor(target, call.subscribe);
+  if (call.unsubscribe) return session.deselectFor(target, call.unsubscribe);
+  const set = call.conflation ? { $Conflation: call.conflation } : call.properties;
+  return session.changeSessions(target, { set, addRoles: call.add_roles, removeRoles: call.remove_roles });
+};
+
 /** @type {(value: unknown) => Json} */
 const echo = (value) => {
-  if (value === 'reject') throw new Error('as requested');
+  if (value === 'reject') throw new Rejection('as requested');
   return { echo: value };
 };
 
@@ -113,7 +141,7 @@ const perform = async (call) => {
   if (call.call === 'connect') sessions[call.client] = await connect(call.urls, optionsOf(call));
   const session = sessions[call.client];
   const { path, value } = call;
-  const write = { type: typeOf(value), idempotencyKey: call.key };
+  const write = { idempotencyKey: call.key };
   const read = { level: call.level, atLeast: call.at_least };
   switch (call.call) {
     case 'connect':
@@ -125,9 +153,13 @@ const perform = async (call) => {
     case 'add':
       return session.add(path, { type: call.type, properties: call.properties });
     case 'set': {
-      const options = { ...write, create: call.add ?? false, condition: conditionOf(call.when) };
-      return (await session.set(path, value, options)).version;
+      const guards = { ...(call.existing && { create: false }), ...(call.when && { condition: conditionOf(call.when) }) };
+      return (await session.set(path, value, { ...write, ...guards })).version;
     }
+    case 'patch':
+      return session.patch(path, value);
+    case 'will':
+      return session.setWill(path, value, { delay: 10_000 });
     case 'publish':
       return session.publish(path, value, { ...write, headers: call.headers });
     case 'transact':
@@ -139,7 +171,7 @@ const perform = async (call) => {
     case 'edit':
       return (await session.edit(path, call.sequence, value, write)).sequence;
     case 'request':
-      return session.request(path, value, { type: write.type });
+      return session.request(path, value);
     case 'get':
       return (await session.fetch(`>${path}`))[0];
     case 'fetch':
@@ -158,6 +190,17 @@ const perform = async (call) => {
     case 'lock':
       streams[call.stream] = await openStream(session, call);
       return streams[call.stream] !== undefined;
+    case 'pause':
+      return pause(session, call);
+    case 'resume':
+      return void paused[call.stream]();
+    case 'batches':
+      return void reportBatches(session, call.stream);
+    case 'control':
+      return control(session, call);
+    case 'properties':
+      if (call.id) return [await session.sessionInfo(call.id)].flatMap((info) => info?.properties ?? []);
+      return (await session.sessions(call.filter)).map(({ properties }) => properties);
     case 'take':
       return (await session.takeJobs(call.queue))[0];
     case 'work':

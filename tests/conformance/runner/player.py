@@ -15,11 +15,13 @@ STEP_S = 30
 class Player:
     """One driver's part in a scenario."""
 
-    def __init__(self, name: str, branch: str, stage: Stage) -> None:
+    def __init__(self, name: str, names: list[str], branch: str, stage: Stage) -> None:
         self.name = name
         self.stage = stage
         self.driver = Driver(stage.folder / f"{name}.log")
-        self.variables: Json = {"p": f"{branch}-{name}", "null": None}
+        at = names.index(name)
+        owners = {"p": name, "next": names[(at + 1) % len(names)], "previous": names[at - 1]}
+        self.variables: Json = {"null": None} | {key: f"{branch}-{owner}" for key, owner in owners.items()}
         self.failure = ""
 
     async def take(self, number: int, step: Json) -> None:
@@ -54,7 +56,10 @@ class Player:
                 self.judge(step, await self.driver.answers.get())
             case {"events": stream, "expect": events}:
                 for expected in events:
-                    check(await self.driver.streams[stream].get(), expected)
+                    found = await self.driver.streams[stream].get()
+                    while step.get("skipping") and not matches(found, expected):
+                        found = await self.driver.streams[stream].get()
+                    check(found, expected)
             case {"run": words}:
                 self.judge(step, {"result": await self.stage.run(*words)})
             case {"issue": file, "user": user, "seconds": seconds}:
@@ -87,7 +92,7 @@ def check(found: Any, expected: Any) -> None:
 async def play(scenario: Scenario, branch: str, drivers: dict[str, list[str]], stage: Stage) -> list[str]:
     """Returns a description of each driver's first failure."""
     await stage.recover()
-    players = [Player(name, branch, stage) for name in drivers]
+    players = [Player(name, list(drivers), branch, stage) for name in drivers]
     async with AsyncExitStack() as running:
         for player in players:
             await player.driver.start(drivers[player.name])

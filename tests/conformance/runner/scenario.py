@@ -8,6 +8,7 @@ from typing import Any
 from .packages import SUITE
 
 Json = dict[str, Any]
+TARGETS = {"by ID": {"id": "$id"}, "by filter": {"filter": "$$ClientId is '$p'"}}
 
 
 @dataclass(frozen=True)
@@ -20,7 +21,20 @@ class Scenario:
 
 def load() -> list[Scenario]:
     files = [tomllib.loads(path.read_text()) for path in sorted(SUITE.glob("scenarios/*.toml"))]
-    return [Scenario(file["section"], **scenario) for file in files for scenario in file["scenario"]]
+    return [variant for file in files for fields in file["scenario"] for variant in variants(file["section"], **fields)]
+
+
+def variants(section: str, feature: str, targets: bool = False, **fields: Any) -> list[Scenario]:
+    if not targets:
+        return [Scenario(section, feature, **fields)]
+    return [
+        Scenario(section, f"{feature}, {name}", [with_target(step, target) for step in fields["steps"]])
+        for name, target in TARGETS.items()
+    ]
+
+
+def with_target(step: Json, target: Json) -> Json:
+    return step | target if step.get("call") in ("control", "properties") else step
 
 
 def fill(item: Any, variables: Json) -> Any:

@@ -14,6 +14,12 @@ from .scenario import Json
 
 NODES = (1, 2, 3)
 PASSWORD = "conformance-password"
+RULES = f"""
+add principal "desk" "{PASSWORD}" ["CLIENT"]
+set "TRADER" path "inplay" permissions [SELECT_TOPIC READ_TOPIC]
+set "CLIENT" path "inplay" permissions []
+set "ADMINISTRATOR" path "inplay" permissions [SELECT_TOPIC READ_TOPIC UPDATE_TOPIC MODIFY_TOPIC]
+"""
 
 
 class Stage:
@@ -40,7 +46,7 @@ class Stage:
         for relay in self.relays.values():
             await relay.start()
         await self.start()
-        await asyncio.to_thread(self.cluster.apply, self.issuer.rule("app", "CLIENT"))
+        await asyncio.to_thread(self.cluster.apply, self.issuer.rule("app", "CLIENT") + RULES)
 
     def connection(self, driver: str, node: int) -> Json:
         """The default arguments of the call `connect`."""

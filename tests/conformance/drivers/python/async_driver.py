@@ -15,9 +15,12 @@ streams: Json = {}
 tasks: list[asyncio.Task[None]] = []
 
 
-async def consume(stream: AsyncIterable[Any], receive: Callable[[Any], None]) -> None:
-    async for item in stream:
-        receive(item)
+async def consume(call: Json, stream: AsyncIterable[Any], receive: Callable[[Any], None]) -> None:
+    try:
+        async for item in stream:
+            receive(item)
+    except quorate.QuorateError:
+        translate.emit(call, kind="ended")
 
 
 async def watch(lock: quorate.Lock, call: Json) -> None:
@@ -41,10 +44,15 @@ async def perform(call: Json) -> Any:
         clients[call["client"]] = await quorate.connect(*call["urls"], **translate.options(call))
     client = clients[call["client"]]
     match call["call"]:
-        case "subscribe" | "follow" | "handle":
+        case "subscribe" | "follow" | "handle" | "batches":
             opening, receive = translate.open_stream(client, call)
             stream = streams[call["stream"]] = await opening
-            tasks.append(asyncio.create_task(consume(stream, receive)))
+            tasks.append(asyncio.create_task(consume(call, stream, receive)))
+        case "pause":
+            opening, receive = translate.open_stream(client, call)
+            streams[call["stream"]] = consume(call, await opening, receive)
+        case "resume":
+            tasks.append(asyncio.create_task(streams.pop(call["stream"])))
         case "lock":
             if not (lock := await client.try_lock(call["path"])):
                 return False

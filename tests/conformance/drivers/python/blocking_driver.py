@@ -15,9 +15,12 @@ clients: dict[str, quorate.sync.Client] = {}
 streams: Json = {}
 
 
-def consume(stream: Iterable[Any], receive: Callable[[Any], None]) -> None:
-    for item in stream:
-        receive(item)
+def consume(call: Json, stream: Iterable[Any], receive: Callable[[Any], None]) -> None:
+    try:
+        for item in stream:
+            receive(item)
+    except quorate.QuorateError:
+        translate.emit(call, kind="ended")
 
 
 def watch(lock: quorate.sync.Lock, call: Json) -> None:
@@ -41,10 +44,16 @@ def perform(call: Json) -> Any:
         clients[call["client"]] = quorate.sync.connect(*call["urls"], **translate.options(call))
     client = clients[call["client"]]
     match call["call"]:
-        case "subscribe" | "follow" | "handle":
+        case "subscribe" | "follow" | "handle" | "batches":
             stream, receive = translate.open_stream(client, call)
             streams[call["stream"]] = stream
-            Thread(target=consume, args=(stream, receive), daemon=True).start()
+            Thread(target=consume, args=(call, stream, receive), daemon=True).start()
+        case "pause":
+            streams[call["stream"]] = Thread(
+                target=consume, args=(call, *translate.open_stream(client, call)), daemon=True
+            )
+        case "resume":
+            streams.pop(call["stream"]).start()
         case "lock":
             if not (lock := client.try_lock(call["path"])):
                 return False

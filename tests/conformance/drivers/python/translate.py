@@ -13,7 +13,6 @@ import quorate
 from quorate import Condition
 
 Json = dict[str, Any]
-TYPES: dict[type, quorate.TopicType] = {str: "string", int: "int64", float: "double"}
 DEADLINE = 506
 OUTPUT = threading.Lock()
 
@@ -72,6 +71,11 @@ def condition(when: Json | None, locks: Json) -> Any:
     return None
 
 
+def guards(given: Json, locks: Json) -> Json:
+    found: Json = {"add": False} if given.get("existing") else {}
+    return found | {"condition": condition(given["when"], locks)} if "when" in given else found
+
+
 def step(given: Json, locks: Json) -> Any:
     kinds = {
         "set": quorate.Set,
@@ -81,7 +85,7 @@ def step(given: Json, locks: Json) -> Any:
         "done": quorate.Done,
     }
     arguments = [given[key] for key in ("path", "value") if key in given]
-    return kinds[given["action"]](*arguments, condition=condition(given.get("when"), locks))
+    return kinds[given["action"]](*arguments, **guards(given, locks))
 
 
 def topics(found: list[quorate.Topic]) -> list[Json]:
@@ -104,11 +108,27 @@ def unchanged(result: Any) -> Any:
     return result
 
 
+def control(client: Any, call: Json) -> Any:
+    ids = [call["id"]] if "id" in call else []
+    chosen = {"filter": call.get("filter")}
+    match call:
+        case {"close": True}:
+            return client.close_sessions(*ids, **chosen)
+        case {"subscribe": selector}:
+            return client.select_for(selector, *ids, **chosen)
+        case {"unsubscribe": selector}:
+            return client.deselect_for(selector, *ids, **chosen)
+        case {"conflation": conflation}:
+            return client.change_sessions(*ids, **chosen, properties={"$Conflation": conflation})
+    change = {key: call[key] for key in ("properties", "add_roles", "remove_roles") if key in call}
+    return client.change_sessions(*ids, **chosen, **change)
+
+
 def begin(client: Any, call: Json, locks: Json) -> tuple[Any, Callable[[Any], Any]]:
     """Returns the result of a call, which the asyncio driver has to await, and its conversion to JSON."""
     path = call.get("path")
     value = call.get("value")
-    write = {"type": TYPES.get(type(value), "json"), "idempotency_key": call.get("key")}
+    write = {"idempotency_key": call.get("key")}
     read = {"read": call.get("level", "local"), "at_least": call.get("at_least")}
     match call["call"]:
         case "connect" | "session":
@@ -118,8 +138,17 @@ def begin(client: Any, call: Json, locks: Json) -> tuple[Any, Callable[[Any], An
         case "add":
             return client.add(path, call["type"], call.get("properties")), unchanged
         case "set":
-            when = condition(call.get("when"), locks)
-            return client.set(path, value, add=call.get("add", False), condition=when, **write), unchanged
+            return client.set(path, value, **guards(call, locks), **write), unchanged
+        case "patch":
+            return client.patch(path, value), unchanged
+        case "will":
+            return client.set_will(path, value, delay=10), unchanged
+        case "control":
+            return control(client, call), unchanged
+        case "properties" if "id" in call:
+            return client.session(call["id"]), lambda session: [session.properties] if session else []
+        case "properties":
+            return client.sessions(call["filter"]), lambda found: [session.properties for session in found]
         case "publish":
             return client.publish(path, value, headers=call.get("headers"), **write), unchanged
         case "transact":
@@ -132,7 +161,7 @@ def begin(client: Any, call: Json, locks: Json) -> tuple[Any, Callable[[Any], An
         case "edit":
             return client.edit(path, call["sequence"], value, **write), lambda event: event.sequence
         case "request":
-            return client.request(path, value, type=write["type"]), unchanged
+            return client.request(path, value), unchanged
         case "take":
             return client.take_jobs(call["queue"]), lambda jobs: next(map(job_fields, jobs), None)
         case "get":
@@ -153,8 +182,12 @@ def open_stream(client: Any, call: Json) -> tuple[Any, Callable[[Any], None]]:
     series: dict[int, Any] = {}
 
     def report(event: quorate.Event) -> None:
-        if event.kind in ("value", "unsubscribed", "reset"):
+        if event.kind in ("value", "unsubscribed", "reset", "lagged"):
             emit(call, **{key: getattr(event, key) for key in ("kind", "path", "value", "headers", "transient")})
+
+    def report_batch(batch: list[quorate.Event]) -> None:
+        if values := [event.value for event in batch if event.kind == "value"]:
+            emit(call, values=values)
 
     def follow(update: quorate.SeriesUpdate) -> None:
         if update.kind == "snapshot":
@@ -170,6 +203,10 @@ def open_stream(client: Any, call: Json) -> tuple[Any, Callable[[Any], None]]:
 
     if call["call"] == "subscribe":
         return client.subscribe(call["selector"]), report
+    if call["call"] == "pause":
+        return client.subscribe(f">{call['path']}"), report
+    if call["call"] == "batches":
+        return client.batches(), report_batch
     if call["call"] == "follow":
         return client.follow(call["path"], last=call["last"]), follow
     return client.handle(call["path"]), answer

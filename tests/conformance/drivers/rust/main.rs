@@ -1,6 +1,7 @@
 //! The conformance driver of the Rust client. `tests/conformance/README.md` specifies its calls.
 #![expect(clippy::print_stdout, reason = "the runner reads the standard output")]
 
+mod control;
 mod translate;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ struct Driver {
     locks: Locks,
     /// The task of each subscription, handler and lock.
     tasks: BTreeMap<String, JoinSet<()>>,
+    paused: BTreeMap<String, EventStream>,
     /// A worker stops when its sender is dropped.
     workers: BTreeMap<String, oneshot::Sender<()>>,
 }
@@ -63,7 +65,11 @@ impl Driver {
                 Ok(Json::Null)
             }
             "get" | "fetch" | "series" | "history" => read(&client, call).await,
-            "subscribe" | "handle" | "lock" | "work" | "stop" => self.stream(&client, call).await,
+            "control" => control::apply(&client, call).await,
+            "properties" => control::properties(&client, call).await,
+            "subscribe" | "pause" | "resume" | "batches" | "handle" | "lock" | "work" | "stop" => {
+                self.stream(&client, call).await
+            }
             _ => self.write(&client, call).await,
         }
     }
@@ -80,20 +86,17 @@ impl Driver {
                 client.add_topic(path, specification).await?;
                 Json::Null
             }
-            "set" => {
-                let specification = (call["add"] == true).then(|| value.value_type().into());
-                let set = SetTopic {
-                    path: &TopicPath::parse(path)?,
-                    specification: specification.as_ref(),
-                    constraint: &translate::constraint(&call["when"], &self.locks)?,
-                    value,
-                };
-                let answered = match once {
-                    Some(once) => once.set_topic(set).await?,
-                    None => client.set_topic(set).await?,
+            "set" if once.is_none() && call["when"].is_null() => {
+                let answered = match call["existing"].as_bool() {
+                    Some(_) => client.set_existing(path, value).await?,
+                    None => client.set(path, value).await?,
                 };
                 json!(answered.index.to_string())
             }
+            "patch" => {
+                json!(client.patch(path, &call["value"].to_string(), &[]).await?.index.to_string())
+            }
+            "will" => json!(client.set_will(path, value, Duration::from_secs(10)).await?),
             "publish" => {
                 let headers = Headers::new(translate::pairs(&call["headers"]).collect::<Vec<_>>())?;
                 match once {
@@ -102,8 +105,10 @@ impl Driver {
                 };
                 Json::Null
             }
-            "transact" => {
-                let steps = items(&call["steps"]).map(|step| translate::step(step, &self.locks));
+            // A guarded update that may add its topic is a step in this library.
+            "set" | "transact" => {
+                let steps = items(&call["steps"]).chain(call.get("path").map(|_| call));
+                let steps = steps.map(|step| translate::step(step, &self.locks));
                 let steps: Transaction = steps.collect::<Result<_>>()?;
                 let answered = match once {
                     Some(once) => once.transact(&steps).await?,
@@ -141,13 +146,13 @@ impl Driver {
         let tasks = self.tasks.entry(stream.clone()).or_default();
         match text(&call["call"]) {
             "subscribe" => {
-                let mut events = client.subscribe(text(&call["selector"])).await?;
-                tasks.spawn(async move {
-                    while let Some(event) = events.next().await {
-                        translate::event(&event).iter().for_each(|event| emit(&stream, event));
-                    }
-                });
+                drop(tasks.spawn(report(client.subscribe(text(&call["selector"])).await?, stream)))
             }
+            "pause" => drop(self.paused.insert(stream, client.subscribe(path).await?)),
+            "resume" => {
+                drop(tasks.spawn(report(self.paused.remove(&stream).ok_or("not paused")?, stream)))
+            }
+            "batches" => drop(tasks.spawn(report_batches(client.batches(), stream))),
             "handle" => {
                 let mut requests = client.handle_requests(path, HandlerOptions::default()).await?;
                 tasks.spawn(async move {
@@ -186,6 +191,23 @@ impl Driver {
             }
         }
         Ok(json!(true))
+    }
+}
+
+async fn report(mut events: EventStream, stream: String) {
+    while let Some(event) = events.next().await {
+        translate::event(&event).iter().for_each(|event| emit(&stream, event));
+    }
+    emit(&stream, &json!({"kind": "ended"}));
+}
+
+async fn report_batches(mut batches: Batches, stream: String) {
+    while let Some(batch) = batches.next().await {
+        let updates = batch.iter().filter(|event| matches!(event, Event::Value { .. }));
+        let values: Vec<Json> = updates.map(|event| translate::plain(event.as_value())).collect();
+        if !values.is_empty() {
+            emit(&stream, &json!({"values": values}));
+        }
     }
 }
 

@@ -51,8 +51,10 @@ pub(super) fn index(field: &Json) -> Result<Index> {
 pub(super) fn config(call: &Json) -> Result<ClientConfig> {
     let duration = |name: &str| call[name].as_u64().map(Duration::from_millis);
     let authority = Authority::load(text(&call["ca"]).as_ref())?;
-    let mut config = ClientConfig::new(items(&call["addresses"]).map(text), authority)
-        .renew_session(call["renew"] == true);
+    let mut config = ClientConfig::new(items(&call["addresses"]).map(text), authority);
+    if let Some(renew) = call["renew"].as_bool() {
+        config = config.renew_session(renew);
+    }
     config = match call["token_file"].as_str() {
         Some(file) => config.token(std::fs::read_to_string(file)?),
         None => config.password(text(&call["principal"]), text(&call["password"])),
@@ -105,7 +107,8 @@ pub(super) fn constraint(when: &Json, locks: &Locks) -> Result<Vec<ConstraintNod
 pub(super) fn step(step: &Json, locks: &Locks) -> Result<Step> {
     let path = text(&step["path"]);
     let typed = Typed::of(&step["value"]);
-    let action = match text(&step["action"]) {
+    let action = match text(step.get("action").unwrap_or(&step["call"])) {
+        "set" if step["existing"] == true => Step::set(path, typed.value()?).without_adding(),
         "set" => Step::set(path, typed.value()?),
         "publish" => Step::publish(path, typed.value()?, &Headers::none()),
         "remove" => Step::remove(path),
@@ -144,6 +147,7 @@ pub(super) fn event(event: &Event) -> Option<Json> {
             json!({"kind": "unsubscribed", "path": topic.path.as_str()})
         }
         Event::Reset { .. } => json!({"kind": "reset"}),
+        Event::Lagged { .. } => json!({"kind": "lagged"}),
         _ => return None,
     })
 }

@@ -35,8 +35,8 @@ record Arguments(Map<String, AutoCloseable> streams) {
     static Quorate builder(JsonNode call) {
         Quorate builder = Quorate.builder()
                 .addresses(call.path("urls").valueStream().map(JsonNode::asText).toList())
-                .password(call.path("principal").asText(), call.path("password").asText())
-                .renewSession(call.path("renew").asBoolean());
+                .password(call.path("principal").asText(), call.path("password").asText());
+        call.optional("renew").ifPresent(renew -> builder.renewSession(renew.asBoolean()));
         call.optional("token_file").ifPresent(file -> builder.token(() -> Files.readString(Path.of(file.asText()))));
         call.optional("client_id").ifPresent(id -> builder.property("$ClientId", id.asText()));
         call.optional("timeout_ms").ifPresent(ms -> builder.timeout(Duration.ofMillis(ms.asLong())));
@@ -72,7 +72,7 @@ record Arguments(Map<String, AutoCloseable> streams) {
 
     WriteOption[] write(JsonNode call) {
         var options = new ArrayList<WriteOption>();
-        call.optional("add").ifPresent(add -> options.add(WriteOption.add()));
+        call.optional("existing").ifPresent(existing -> options.add(WriteOption.existing()));
         call.optional("when").ifPresent(when -> options.add(condition(when)));
         call.optional("key").ifPresent(key -> options.add(WriteOption.idempotencyKey(key.asText())));
         call.optional("headers").ifPresent(headers -> options.add(WriteOption.headers(texts(headers))));

@@ -13,10 +13,12 @@ import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.function.Consumer;
 import quorate.Client;
@@ -124,10 +126,31 @@ public final class Driver {
                         "purged",
                         !past.isComplete());
             }
-            case "subscribe" ->
-                keep(
-                        call,
-                        client.subscribe(selector, event -> report(call, event)).join());
+            case "subscribe" -> {
+                var feed =
+                        client.subscribe(selector, event -> report(call, event)).join();
+                feed.closed().whenComplete((closed, error) -> emit(call, Map.of("kind", "ended")));
+                yield keep(call, feed);
+            }
+            case "pause" -> {
+                var resumed = new CompletableFuture<Boolean>();
+                Consumer<Event> blocked = event -> {
+                    resumed.join();
+                    report(call, event);
+                };
+                client.subscribe(">" + path, blocked).join();
+                yield keep(call, () -> resumed.complete(true));
+            }
+            case "batches" -> keep(call, client.batches().listen(batch -> reportBatch(call, batch)));
+            case "control" ->
+                Controls.apply(Controls.chosen(client, call), call).join();
+            case "properties" ->
+                Controls.chosen(client, call).getProperties().join().values();
+            case "patch" -> client.patch(path, value).join().isPresent();
+            case "will" ->
+                client.setWill(path, value, Duration.ofSeconds(10))
+                        .thenApply(set -> true)
+                        .join();
             case "follow" ->
                 keep(
                         call,
@@ -153,7 +176,7 @@ public final class Driver {
                 worker.closed().thenRun(() -> emit(call, Map.of("kind", "stopped")));
                 yield keep(call, worker);
             }
-            case "stop", "close" -> {
+            case "stop", "resume", "close" -> {
                 streams.getOrDefault(call.path("stream").asText(), client).close();
                 yield true;
             }
@@ -219,6 +242,18 @@ public final class Driver {
             emit(call, Map.of("kind", "unsubscribed", "path", gone.path()));
         } else if (event instanceof Event.Reset) {
             emit(call, Map.of("kind", "reset"));
+        } else if (event instanceof Event.Lagged) {
+            emit(call, Map.of("kind", "lagged"));
+        }
+    }
+
+    private static void reportBatch(JsonNode call, List<Event> batch) {
+        List<Object> values = batch.stream()
+                .filter(Event.Update.class::isInstance)
+                .map(event -> json(((Event.Update) event).value()))
+                .toList();
+        if (!values.isEmpty()) {
+            emit(call, Map.of("values", values));
         }
     }
 
