@@ -77,14 +77,11 @@ fn refusals_change_nothing() {
             command("a", json_specification.clone(), "noTopic", json("1")),
             Rejection::UnsatisfiedConstraint,
         ),
-        (
-            command("a", json_specification.clone(), UNCONSTRAINED, json("1")),
-            Rejection::ExistsMismatch,
-        ),
+        (command("a", json_specification, UNCONSTRAINED, json("1")), Rejection::ExistsMismatch),
         (command("a", None, UNCONSTRAINED, json("1")), Rejection::IncompatibleValue),
         (command("a", None, "noValue", string("y")), Rejection::UnsatisfiedConstraint),
         (
-            command("b", json_specification, UNCONSTRAINED, string("1")),
+            command("b", Some(plain(TopicType::Int64)), UNCONSTRAINED, string("1")),
             Rejection::IncompatibleValue,
         ),
         (add_and_set("b", "noValue", string("y")), Rejection::UnsatisfiedConstraint),
