@@ -292,6 +292,11 @@ impl SubscriptionState {
         }
     }
 
+    /// Reports these streams as current without any topic, because their selections were denied.
+    pub(super) fn report_current(&mut self, numbers: &[u64]) {
+        self.streams.push_current(numbers, self.log.newest);
+    }
+
     /// Ends the batches of the local streams, unless that would split a command or initial values.
     fn end_batch_before(&mut self, next: Option<Position>) {
         if self.log.is_whole(next) && self.local.is_whole(None) {

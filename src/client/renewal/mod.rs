@@ -8,6 +8,7 @@ mod registrations;
 pub(crate) mod reopen;
 pub(crate) mod restoration;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use registrations::Registrations;
@@ -30,6 +31,8 @@ pub(crate) struct Renewal {
     /// The credentials of the last reauthentication. The configured ones may belong to another user.
     pub(crate) credentials: Option<Box<Credentials>>,
     pub(crate) registrations: Registrations,
+    /// Each unanswered change of the will or of a named scope holds a clone. A repeated registration would undo that change.
+    unrecorded: Arc<()>,
     /// When the session was last known to exist, by the wall clock, which also runs while the machine sleeps.
     confirmed_ms: u64,
     /// Whether the session has disappeared too early to have expired.
@@ -44,6 +47,8 @@ impl Client {
         select_for: Option<u64>,
     ) -> Result<(), RequestError> {
         let shared = self.shared();
+        let may_replace = select_for == Some(0) || matches!(command, ClientCommand::SetWill { .. });
+        let _unrecorded = may_replace.then(|| Arc::clone(&shared.renewal().unrecorded));
         loop {
             let pending = self.command(command, select_for).await?;
             let generation = shared.generation();

@@ -78,6 +78,16 @@ impl Registrations {
 }
 
 impl Registration {
+    /// Whether both must be repeated together. The changes of a scope take effect in their order.
+    pub(super) fn belongs_with(&self, other: &Self) -> bool {
+        match (&self.command, &other.command) {
+            (ClientCommand::Select { scope, .. }, ClientCommand::Select { scope: same, .. }) => {
+                scope == same
+            }
+            (command, same) => command == same,
+        }
+    }
+
     pub(super) fn selects(&self) -> bool {
         matches!(self.command, ClientCommand::Select { select: true, .. })
     }

@@ -120,8 +120,10 @@ fn adopt(shared: &Shared, welcome: &Welcome, cause: &Arc<SessionEnded>) -> Resto
         outbox.forget_seen();
     }
     outbox.reconnected(0, false, shared.clock.now());
-    let restoration =
-        Restoration::send(registrations, &mut deliveries, &mut outbox, SelectionMark::default());
+    for selection in registrations.iter().filter(|it| it.selects()) {
+        deliveries.await_current(selection.select_for.unwrap_or_default());
+    }
+    let restoration = Restoration::send(registrations, &mut outbox, SelectionMark::default());
     drop(outbox);
     drop(deliveries);
     completions.deliver();

@@ -1,5 +1,6 @@
 //! Repeats the registrations of a lost session in its successor.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -7,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::registrations::Registration;
 use crate::completion::{Answered, Waiter};
-use crate::deliveries::{SelectionMark, SubscriptionState};
+use crate::deliveries::SelectionMark;
 use crate::error::RequestError;
 use crate::outbox::Outbox;
 use crate::shared::Shared;
@@ -26,7 +27,6 @@ pub(crate) struct Restoration(
 impl Restoration {
     pub(super) fn send(
         registrations: Vec<Registration>,
-        deliveries: &mut SubscriptionState,
         outbox: &mut Outbox,
         begun: SelectionMark,
     ) -> Self {
@@ -40,9 +40,6 @@ impl Restoration {
             let Ok(request) = outbox.command(0, Waiter::One(sender), write) else { break };
             if let Some(stream) = registration.select_for {
                 outbox.select_sent(request, stream, begun);
-                if registration.selects() {
-                    deliveries.await_current(stream);
-                }
             }
             sent.push((registration, answer));
         }
@@ -54,6 +51,9 @@ impl Restoration {
     pub(crate) async fn finish(self, shared: &Shared) {
         let began = shared.clock.now();
         let mut denied = self.denied(shared).await;
+        let empty: Vec<u64> = denied.iter().filter_map(|it| it.select_for).collect();
+        shared.deliveries().report_current(&empty);
+        shared.to_deliver.notify_one();
         let mut pause = FIRST_PAUSE;
         while !denied.is_empty() && shared.clock.since(began) < shared.config.patience.request {
             tokio::time::sleep(pause).await;
@@ -89,18 +89,22 @@ impl Restoration {
 }
 
 /// Sends the registrations that the application has not withdrawn, and returns those that are denied again.
-async fn repeat(shared: &Shared, mut registrations: Vec<Registration>) -> Vec<Registration> {
-    if registrations.is_empty() {
-        return registrations;
+async fn repeat(shared: &Shared, denied: Vec<Registration>) -> Vec<Registration> {
+    if denied.is_empty() {
+        return denied;
     }
-    let sent = {
-        // Under this lock, a stream that is being dropped either is not repeated or is cleaned up afterwards.
-        let renewal = shared.renewal();
-        registrations
-            .retain(|it| renewal.registrations.iter().any(|kept| kept.command == it.command));
-        let mut deliveries = shared.deliveries();
-        let begun = deliveries.begun();
-        Restoration::send(registrations, &mut deliveries, &mut shared.outbox(), begun)
+    let sent = loop {
+        {
+            // Under this lock, a stream that is being dropped either is not repeated or is cleaned up afterwards.
+            let renewal = shared.renewal();
+            if Arc::strong_count(&renewal.unrecorded) == 1 {
+                let is_due = |kept: &&Registration| denied.iter().any(|it| it.belongs_with(kept));
+                let due = renewal.registrations.iter().filter(is_due).cloned().collect();
+                let begun = shared.deliveries().begun();
+                break Restoration::send(due, &mut shared.outbox(), begun);
+            }
+        }
+        tokio::time::sleep(FIRST_PAUSE).await;
     };
     shared.to_send.notify_one();
     sent.denied(shared).await

@@ -96,10 +96,11 @@ async fn a_denied_subscription_is_repeated_until_its_role_arrives() {
     served.refused(request, ErrorCode::PermissionDenied).await;
     let (request, repeated) = served.command().await;
     assert_eq!(repeated, denied);
+    assert_eq!([next(&mut events).await, next(&mut events).await], ["reset", "current"]);
     served.done(request, 1).await;
     let mut sent = served.events(at(4)).await;
     sent.event(at(5), Wire::Initial { request, bulk: 0 }).await;
-    assert_eq!([next(&mut events).await, next(&mut events).await], ["reset", "current"]);
+    assert_eq!(next(&mut events).await, "current");
 }
 
 #[tokio::test]
@@ -111,7 +112,7 @@ async fn a_subscription_that_stays_denied_ends() {
     while let (request, ClientCommand::Select { select: true, .. }) = served.command().await {
         served.refused(request, ErrorCode::PermissionDenied).await;
     }
-    assert_eq!(next(&mut events).await, "reset");
+    assert_eq!([next(&mut events).await, next(&mut events).await], ["reset", "current"]);
     assert_eq!(soon(events.next()).await, None);
 }
 

@@ -5,7 +5,7 @@ import { within } from '../time.mjs';
 
 const FIRST_RETRY_MS = 100;
 const LONGEST_RETRY_MS = 2_000;
-const RETRIES_MS = 30_000;
+export const RETRIES_MS = 30_000;
 /** The session lacks a permission, or its roles have changed under the command. */
 const ABOUT_ROLES = [401, 203];
 

@@ -1,6 +1,7 @@
 // Authentication handlers: the program decides whether other clients may connect.
 
 import { REPEAT_MS, WAIT_MS } from '../connection/reads.mjs';
+import { RETRIES_MS } from '../connection/restoration.mjs';
 import { Rejection, reasonOf, throwLater } from '../errors.mjs';
 import { vetted } from '../options.mjs';
 import { sleep } from '../time.mjs';
@@ -57,11 +58,15 @@ export class Authenticator {
       throw error;
     }
     const serve = async () => {
+      let [known, deniableUntil] = [this.#channel.id, 0];
       for (;;) {
         const { id } = this.#channel;
-        await this.#next(WAIT_MS).catch((error) => {
+        if (id !== known) [known, deniableUntil] = [id, performance.now() + RETRIES_MS];
+        await this.#next(WAIT_MS).catch(async (error) => {
           // A renewed session may be refused the lock that is named after its predecessor.
-          if (id === this.#channel.id) throw error;
+          if (id !== this.#channel.id) return;
+          if (error.code !== 401 || performance.now() >= deniableUntil) throw error;
+          await sleep(10 * REPEAT_MS);
         });
       }
     };
