@@ -94,7 +94,9 @@ def topics(run: Commands) -> None:
     run("set null", "topics", "set", "a/new", "--null")
     run("set with headers", "topics", "set", "a/bell", "loud", "--always", "--header", "unit=words")
     run("set transient", "topics", "set", "a/bell", "x", "--transient", "--json")
-    run("patch", "topics", "patch", "a/lamp", '[{"op":"replace","path":"/level","value":7}]', "--json")
+    # A patch no longer sorts the fields, so this one puts them into the recorded order.
+    patch = '[{"op":"replace","path":"/level","value":7},{"op":"remove","path":"/on"},{"op":"add","path":"/on","value":true}]'
+    run("patch", "topics", "patch", "a/lamp", patch, "--json")
     run("get", "topics", "get", "a/lamp", exact=True)
     run("get json", "topics", "get", "a/bell", "--json")
     run("get stale", "topics", "get", "a/lamp", "--read", "stale", "--node", "n2", exact=True)
