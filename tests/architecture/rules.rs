@@ -161,6 +161,7 @@ pub(crate) const NOT_ON_THE_WIRE: &[&str] = &[
     "PublishMessage",
     "RecordReceipts",
     "ReleaseMessage",
+    "SetOrAdd",
     "SetReconnectTimeout",
     "SettleRemainder",
     "Subscribe",

@@ -203,7 +203,7 @@ async fn write_history(writer: &mut Writer, topic: TopicId, count: u64) -> Vec<(
         expected.push((index, value));
         // An equal value, one of another type, and another topic's.
         assert_eq!(writer.ask(&update(topic, value)).await.0, Outcome::Unchanged);
-        let text = TypedValue { value_type: TopicType::String, bytes: None };
+        let text = TypedValue { value_type: TopicType::String, bytes: Some("text".into()) };
         let refused = Command::Update(Update { topic, stream: None, value: text });
         assert!(matches!(writer.ask(&refused).await.0, Outcome::Rejected(_)));
         writer.ask(&update(other, value)).await;
@@ -364,7 +364,7 @@ async fn the_log_explains_a_topic_and_a_session() {
     writer.ask(&update(topic, 1)).await;
     other.ask(&update(topic, 1)).await;
     other.ask(&update(unrelated, 5)).await;
-    let value = TypedValue { value_type: TopicType::String, bytes: None };
+    let value = TypedValue { value_type: TopicType::String, bytes: Some("text".into()) };
     other.ask(&Command::SetByPath(SetByPath { path: path("recorded"), value })).await;
     writer
         .ask(&Command::RemoveTopics(RemoveTopics { selector: ">recorded".into(), from: None }))

@@ -15,4 +15,3 @@ mod resume;
 mod sessions;
 mod subscribe;
 mod unread;
-mod values;

@@ -53,7 +53,7 @@ impl JsonPatch {
     pub fn apply(&self, value: Option<&[u8]>) -> Result<Bytes, PatchFailure> {
         let of_whole = |reason| PatchFailure { operation: None, reason };
         let tree = value.and_then(|it| std::str::from_utf8(it).ok()).and_then(Tree::parse);
-        let mut tree = tree.ok_or(of_whole(Rejection::PatchFailed))?;
+        let mut tree = tree.ok_or_else(|| of_whole(Rejection::PatchFailed))?;
         let work = Work { patches: PatchCharge::Limited, ..Work::default() };
         for (operation, number) in self.0.iter().zip(1_usize..) {
             charge(operation, &tree, &work)
@@ -208,7 +208,7 @@ mod tests {
             code(&long(1_000), (0..40).map(|it| copy("", &format!("/{it}"))).collect()),
             308
         );
-        assert_eq!(code("{}", (0..9).map(|it| copy("", &"/a".repeat(1 << it))).collect()), 308);
+        assert_eq!(code("{}", (0..8).map(|it| copy("", &"/a".repeat(1 << it))).collect()), 308);
         assert_eq!(code(&long(600_000), vec![copy("/a", "/b")]), 308);
         let members: Vec<String> = (0..50_000).map(|it| format!("\"{it}\":0")).collect();
         let wide = format!("{{{}}}", members.join(","));

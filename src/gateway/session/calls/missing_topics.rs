@@ -89,7 +89,7 @@ async fn send_round(
     while sending.next().await.is_some() {}
 }
 
-/// Returns whether the handler has been told of all of the session's selections.
+/// Returns whether the handler has been notified of all of the session's selections.
 async fn notify_again(
     context: &Arc<GatewayContext>,
     handler: &Arc<str>,
@@ -177,17 +177,17 @@ async fn notify(
     }
     // For all together: a handler that does not answer holds up no others for long.
     let deadline = context.clock.now() + NOTIFY_TIMEOUT;
-    let mut is_told = true;
+    let mut is_complete = true;
     for session in sessions {
         for (prefix, handler) in prefixes {
             let handled = notify_of(context, *session, selector, prefix, deadline).await;
             if matches!(handled, Handled::Busy | Handled::TimedOut) {
                 context.calls.postponed.add(context, handler, &[*session]);
-                is_told = false;
+                is_complete = false;
             }
         }
     }
-    is_told
+    is_complete
 }
 
 /// Whether a selector matches no topic of either log.

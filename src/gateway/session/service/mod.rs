@@ -153,7 +153,7 @@ impl Session {
             epoch,
             rights,
             permitted: HashSet::default(),
-            feature_level: FeatureLevel::OLDEST,
+            feature_level: FeatureLevel::SERVED,
             principal,
             entitlement,
             slot,
