@@ -37,7 +37,7 @@ async fn read_until(events: &mut EventStream, last: u8) -> (Vec<u8>, u64) {
     let (mut numbers, mut lagged) = (Vec::new(), 0);
     while numbers.last() != Some(&last) {
         match soon(events.next()).await.unwrap() {
-            Event::Value { value: Some(value), .. } => numbers.push(value[0]),
+            Event::Value { value: Some(value), .. } => numbers.extend(value.first()),
             Event::Lagged { skipped, .. } => lagged += skipped,
             _ => {}
         }

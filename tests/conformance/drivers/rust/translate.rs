@@ -107,7 +107,7 @@ pub(super) fn constraint(when: &Json, locks: &Locks) -> Result<Vec<ConstraintNod
 pub(super) fn step(step: &Json, locks: &Locks) -> Result<Step> {
     let path = text(&step["path"]);
     let typed = Typed::of(&step["value"]);
-    let action = match text(step.get("action").unwrap_or(&step["call"])) {
+    let action = match text(step.get("action").unwrap_or_else(|| &step["call"])) {
         "set" if step["existing"] == true => Step::set(path, typed.value()?).without_adding(),
         "set" => Step::set(path, typed.value()?),
         "publish" => Step::publish(path, typed.value()?, &Headers::none()),

@@ -232,7 +232,7 @@ async fn a_standby_replaces_a_frozen_page_but_not_a_slow_one() {
             .await;
         while page.next().await.is_some() {}
     };
-    replace(&node, &rate, async { tokio::join!(relay, holder).0 }).await;
+    Box::pin(replace(&node, &rate, async { tokio::join!(relay, holder).0 })).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -248,7 +248,7 @@ async fn a_standby_replaces_a_frozen_native_socket_but_not_a_slow_one() {
         let _lock = client.lock("active", LockScope::Connection).await.unwrap();
         while events.next().await.is_some() {}
     };
-    replace(&node, &rate, async { tokio::join!(relay, holder).0 }).await;
+    Box::pin(replace(&node, &rate, async { tokio::join!(relay, holder).0 })).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

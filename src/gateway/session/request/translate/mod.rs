@@ -323,7 +323,8 @@ fn policy_in<'a>(
     specification: Option<&'a WireSpecification>,
     add: Option<&'a WireAddition>,
 ) -> Option<&'a str> {
-    let properties = specification.map(|it| &it.properties).or(add.map(|it| &it.properties))?;
+    let properties =
+        specification.map(|it| &it.properties).or_else(|| add.map(|it| &it.properties))?;
     properties.get("REMOVAL").map(String::as_str)
 }
 
