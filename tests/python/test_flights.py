@@ -48,7 +48,8 @@ class Flights(ClusterCase):
         self.assertTrue(all(versions == acknowledged for versions in received))
         order = [tuple(map(int, version.split("."))) for version in acknowledged]
         self.assertTrue(order == sorted(set(order)))
-        moves = [count - 1 for count in Counter(record.getMessage().split()[1] for record in logs.records).values()]
+        arrivals = Counter(record.getMessage().split()[1] for record in logs.records if record.levelname == "INFO")
+        moves = [count - 1 for count in arrivals.values()]
         self.assertEqual([count > 0 for count in moves], [True] * 2)
         print(f"\n{len(order)} updates once and in order in {time.monotonic() - start:.0f} s; moves: {moves}")
 
