@@ -128,6 +128,11 @@ fn imported_rules_grant_what_the_stores_did_and_no_more() {
         let may = cluster.command(&["security", "may"]).args(question.split(' ')).output().unwrap();
         assert!(may.stdout.starts_with(answer.as_bytes()), "{question}: {may:?}");
     }
+    // While an imported handler is not connected, a wrong password is retried.
+    let handlers = server.0.path().join("handlers.txt");
+    fs::write(&handlers, r#"set authentication handlers ["system"]"#).unwrap();
+    let applied = cluster.command(&["security", "apply"]).arg(handlers).output().unwrap();
+    assert!(applied.status.success(), "{applied:?}");
     let profile = server.text("cluster/client.toml");
     for (name, password, code) in [
         ("zoë", "secret of Zoë", 0),

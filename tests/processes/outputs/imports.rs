@@ -473,7 +473,7 @@ fn a_refusal_ends_the_load_while_its_producer_pauses() {
 quorate topics set n 1 --add int64
 mkfifo $DIR/pipe
 exec 3<>$DIR/pipe
-echo '{"topic":"n","value":1}' >&3
+echo '{"topic":"n","value":"one"}' >&3
 timeout 30 quorate topics load $DIR/pipe || echo "exit code $?"
 "#;
     let output = run(&cluster, script);
