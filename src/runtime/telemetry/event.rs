@@ -94,8 +94,8 @@ events! {
     /// The node opened its log. The fields describe the log's contents.
     #[remedy = "Nothing."]
     LOG_OPENED = "Q-100";
-    /// The end of the log was damaged and has been truncated. That part had not been marked as flushed to disk.
-    #[remedy = "Nothing. This is expected after a power failure. None of the truncated writes had been acknowledged."]
+    /// The last write to the log had reached the disk only in part (a torn write), and has been truncated.
+    #[remedy = "Nothing. This is expected after a power failure, and the write had not been acknowledged."]
     LOG_TAIL_CUT = "Q-101";
     /// A part of the log that had already been flushed to disk is damaged.
     #[remedy = "Check the disk. The field `segment` identifies the file. The node serves no clients until the log is \
@@ -196,6 +196,11 @@ events! {
         member needs a new snapshot. If this happens repeatedly, reduce the write rate until the member has caught \
         up."]
     LOG_KEPT = "Q-125";
+    /// The end of the log was damaged and has been truncated. It may have contained acknowledged writes.
+    #[remedy = "Check the disk. The damaged bytes are in `log/quarantine`. A member of a cluster votes again when it \
+        has caught up with a leader. If no leader is elected, start the missing members, or run \
+        [`quorate log repair --accept-loss DIR`](docs/operate/data-directory.md#a-damaged-log-prevents-an-election)."]
+    LOG_END_DAMAGED = "Q-126";
     /// The node's record of its peers cannot be read or written.
     #[remedy = "Check the disk. The record holds each peer's address and how far that peer's log had advanced. Without \
         the record, the node can still find its peers through its seeds, but it may not notice if a peer starts from \
