@@ -24,7 +24,7 @@ const LEAVING_WITH_A_CHANGE: usize = 8;
 /// Has the sessions that have ever had a subscription or an unreleased message.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MessagingTable {
-    by_session: OrdMap<SessionId, Arc<Messaging>>,
+    pub(super) by_session: OrdMap<SessionId, Arc<Messaging>>,
     shares: Shares,
     pub(super) sharing: Sharing,
     ended: EndedMembers,

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 mod allowance;
+mod changes;
 mod ended_members;
 mod ending;
 mod handlers;
