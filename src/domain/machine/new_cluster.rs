@@ -8,6 +8,7 @@ use crate::command::entry::{Payload, Proposal};
 use crate::command::{BeginLineage, CloseSession, Command, NodeLost};
 use crate::configuration::{ClusterIdentity, Configuration};
 use crate::effect::CloseReason;
+use crate::hash::digest;
 use crate::id::{Index, Lineage, NodeId, Origin, Position};
 use crate::node::members::Member;
 use crate::outcome::Outcome;
@@ -85,19 +86,21 @@ impl Machine {
     }
 
     /// Selects the recent messages that sessions may wait for. The choice is rough, and the next leader removes what nobody wants.
+    /// It visits all sessions.
     pub fn recent_filter(&self) -> impl Fn(&QueuedMessage) -> bool + use<> {
         let until = Position::end_of_entry(self.applied());
         let after = self.unqueued_after().unwrap_or(until);
         let waiting = self.sessions.waiting().filter_map(|(id, _)| self.sessions.messaging(id));
         let subscriptions =
             waiting.flat_map(|it| it.subscriptions()).filter(|(_, it)| it.options.is_queued);
-        let branches: BTreeSet<String> =
-            subscriptions.flat_map(|(_, it)| it.selector.prefixes()).collect();
-        let wants_all = branches.contains("") || !self.configuration.trees().is_empty();
+        // Digests, because a fleet has millions of branches.
+        let branches = subscriptions.flat_map(|(_, it)| it.selector.prefixes());
+        let branches: BTreeSet<u64> = branches.map(|it| digest(it.as_bytes())).collect();
+        let wants_all = !self.configuration.trees().is_empty();
         move |message| {
             let is_wanted = wants_all
                 || !message.dealt.is_empty()
-                || message.path.prefixes().any(|it| branches.contains(it));
+                || message.path.prefixes().any(|it| branches.contains(&digest(it.as_bytes())));
             is_wanted && after < message.position && message.position <= until
         }
     }
