@@ -85,6 +85,9 @@ enum Scenario {
     /// The process that guesses passwords for `guesses`.
     #[command(hide = true)]
     Guesser(workload::guesser::Arguments),
+    /// Adds disconnected MQTT sessions to the running cluster of `benches/sessions/million.py`.
+    #[command(hide = true)]
+    Absent(fleet::absent::Crowd),
 }
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
@@ -103,6 +106,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Scenario::Fairness(arguments) => fairness::run(arguments),
         Scenario::Guesses(arguments) => guesses::run(arguments),
         Scenario::Guesser(arguments) => workload::guesser::run(arguments),
+        Scenario::Absent(crowd) => fleet::absent::run(crowd),
     }
 }
 

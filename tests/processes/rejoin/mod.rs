@@ -3,6 +3,7 @@
 mod all_killed;
 mod calls;
 mod chaos;
+mod fleet;
 mod leader_killed;
 mod outage;
 mod spread;

@@ -1,12 +1,15 @@
 //! `quorate bench fleet`: many devices, each with its own topic, whose node fails.
 
+pub(super) mod absent;
 mod mqtt_device;
 mod native_device;
+mod running;
 mod tally;
 mod traffic;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +24,7 @@ use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 use self::mqtt_device::{KEEP_ALIVE_S, MqttDevice};
 use self::native_device::NativeDevice;
+use self::running::RunningCluster;
 use self::tally::{LATE, Tally};
 use self::traffic::{Traffic, count_wills};
 use super::report::{Column, Row, column};
@@ -45,6 +49,7 @@ const FIRST_VALUE_BYTES: usize = 4;
 const COLUMNS: &[Column] = &[
     ("fault", |row| column::setting(row, "fault")),
     ("devices", |row| column::setting(row, "devices")),
+    ("absent", |row| column::setting(row, "absent")),
     ("all connected s", |row| column::figure(row, "connected_s", 1)),
     ("all current s", |row| column::figure(row, "current_s", 1)),
     ("CPU ms per device", |row| column::figure(row, "server_cpu_ms_per_device", 2)),
@@ -68,12 +73,17 @@ The exit code is 1 if the fleet does not recover in time, or if a message is los
 Examples:
   quorate bench fleet --devices 10000
   quorate bench fleet --devices 5000 --protocol quic --fault pause --leader
+  quorate bench fleet --devices 15000 --absent 985000
   quorate bench fleet --devices 2000 --own-passwords --json"
 )]
 pub(crate) struct Arguments {
     /// The number of devices, at most 50,000.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=50_000))]
     devices: u32,
+    /// First add this many disconnected persistent MQTT sessions, at most 10,000,000. Each has two filters and receives no
+    /// messages. Every node holds all of them in memory. They are removed with the temporary cluster.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=10_000_000))]
+    absent: u32,
     /// How the devices connect. MQTT and WebSocket use no TLS.
     #[arg(long, value_enum, default_value_t = Protocol::Mqtt)]
     protocol: Protocol,
@@ -104,6 +114,8 @@ pub(crate) struct Arguments {
     nodes: u16,
     #[command(flatten)]
     testbed: TestbedArguments,
+    #[command(flatten)]
+    running: RunningCluster,
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
@@ -156,13 +168,14 @@ impl Device {
 struct Recovery {
     connected: Duration,
     current: Duration,
-    server_cpu_s: f64,
+    server_cpu_s: Option<f64>,
     server_rss_bytes: Option<Vec<u64>>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let mut failure = None;
     let setup = arguments.testbed.setup("fleet", COLUMNS, arguments.nodes);
+    let setup = setup.or_profile_at(arguments.running.profile.as_deref());
     let code = setup.run(async |testbed, report| {
         let row = measure(arguments, testbed).await?;
         let figure = |name: &str| row.figures.get(name).and_then(serde_json::Value::as_f64);
@@ -184,8 +197,18 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 
 async fn measure(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<Row> {
     let (nodes, devices) = (usize::from(arguments.nodes), arguments.devices);
-    let leader = testbed.leader().await?;
-    let victim = if arguments.leader { leader } else { (leader + 1) % nodes };
+    let mut mqtt = arguments.running.mqtt.clone();
+    mqtt.extend(testbed.places().iter().filter_map(|node| node.mqtt));
+    if arguments.absent > 0 {
+        let admin = testbed.connect_to_leader().await?;
+        testbed.run(absent::add(&admin, &mqtt, arguments.absent)).await?;
+        admin.close().await;
+    }
+    let victim = match arguments.running.kill {
+        Some(_) => 0,
+        None if arguments.leader => testbed.leader().await?,
+        None => (testbed.leader().await? + 1) % nodes,
+    };
     let names: Vec<String> = testbed.places().iter().map(|node| node.name.clone()).collect();
     let bystander = names.get((victim + nodes - 1) % nodes).map(String::as_str);
     let writer = profile::connect(testbed.configuration()?, bystander).await?;
@@ -197,7 +220,7 @@ async fn measure(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result
     testbed.run(add_principals(&writer, &fleet)).await?;
     let tally = Arc::new(Tally::new(nodes));
     let supervisor = Supervisor::new("fleet");
-    connect(arguments.protocol, fleet, testbed, &supervisor, &tally).await?;
+    connect(arguments.protocol, fleet, &mqtt, testbed, &supervisor, &tally).await?;
     let traffic = Traffic {
         writer: &writer,
         own,
@@ -232,7 +255,7 @@ async fn measure(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result
     let figures = json!({
         "connected_s": slowest.as_ref().map(|it| it.connected.as_secs_f64()),
         "current_s": slowest.as_ref().map(|it| it.current.as_secs_f64()),
-        "server_cpu_ms_per_device": slowest.as_ref().map(|it| 1e3 * it.server_cpu_s / f64::from(devices)),
+        "server_cpu_ms_per_device": slowest.as_ref().and_then(|it| Some(1e3 * it.server_cpu_s? / f64::from(devices))),
         "reconnects": tally.reconnects.get(),
         "false_wills": tally.wills.get(),
         "resets": tally.resets.get(),
@@ -241,6 +264,7 @@ async fn measure(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result
     });
     let settings = testbed.settings(json!({
         "devices": devices,
+        "absent": arguments.absent,
         "protocol": format!("{:?}", arguments.protocol).to_lowercase(),
         "tls": arguments.protocol == Protocol::Quic,
         "fault": format!("{:?}", arguments.fault).to_lowercase(),
@@ -282,10 +306,12 @@ impl Arguments {
     }
 }
 
+fn principal_line(principal: &str, password: &str) -> String {
+    format!("add principal \"{principal}\" \"{password}\" [\"TOPIC_CONTROL\"]\n")
+}
+
 async fn add_principals(admin: &Client, fleet: &[Device]) -> anyhow::Result<()> {
-    let line = |Device { principal, password, .. }: &Device| {
-        format!("add principal \"{principal}\" \"{password}\" [\"TOPIC_CONTROL\"]\n")
-    };
+    let line = |device: &Device| principal_line(&device.principal, &device.password);
     let mut lines: Vec<String> = fleet.iter().map(line).collect();
     lines.dedup();
     let progress = output::progress(Some(lines.len() as u64), "passwords");
@@ -302,6 +328,7 @@ async fn add_principals(admin: &Client, fleet: &[Device]) -> anyhow::Result<()> 
 async fn connect(
     protocol: Protocol,
     fleet: Vec<Device>,
+    mqtt: &[SocketAddr],
     testbed: &Testbed,
     supervisor: &Supervisor,
     tally: &Arc<Tally>,
@@ -323,8 +350,7 @@ async fn connect(
     let start = async |device: Device| {
         let tally = Arc::clone(tally);
         if protocol == Protocol::Mqtt {
-            let addresses = places.iter().filter_map(|node| node.mqtt).collect();
-            let device = MqttDevice::connect(device, addresses).await?;
+            let device = MqttDevice::connect(device, mqtt.to_vec()).await?;
             supervisor.spawn_until_stop("device", async move { device.run(&tally).await });
         } else {
             let endpoint = endpoints.get(device.number as usize % ENDPOINTS);
@@ -348,13 +374,16 @@ async fn disturb(
     node: usize,
     tally: &Tally,
 ) -> anyhow::Result<Option<Recovery>> {
-    let name = testbed.places().get(node).map(|place| place.name.clone()).unwrap_or_default();
+    let name = testbed.places().get(node).map_or("a node", |place| &place.name).to_owned();
     let servers = testbed.servers_without(node);
     let before = Reading::take(servers.as_ref())?;
     let began = tally.clock.now();
     output::note(format!("{name} fails; waiting for the fleet to recover"));
     match arguments.fault {
-        Fault::Kill => testbed.stop_node(node, false).await?,
+        Fault::Kill => match arguments.running.kill {
+            Some(process) => running::kill(process)?,
+            None => testbed.stop_node(node, false).await?,
+        },
         Fault::Pause => testbed.pause_node(node)?,
         Fault::Restart => testbed.stop_node(node, true).await?,
     }
@@ -365,7 +394,7 @@ async fn disturb(
     let recovery = is_current.then(|| Recovery {
         connected,
         current: tally.last_late().saturating_duration_since(began).max(connected),
-        server_cpu_s: after.server_cpu_s_since(&before).unwrap_or(0.0),
+        server_cpu_s: after.server_cpu_s_since(&before),
         server_rss_bytes: after.server_rss_bytes(),
     });
     match arguments.fault {

@@ -1,6 +1,6 @@
 //! A device that speaks MQTT 5: a persistent session, two subscriptions with QoS 1, and a delayed will.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -13,20 +13,23 @@ use super::Device;
 use super::tally::{Progress, Tally};
 use crate::bench::workload::web_client::source_of;
 
-const CONNECT: u8 = 0x10;
+pub(super) const CONNECT: u8 = 0x10;
 const CONNACK: u8 = 0x20;
 const PUBLISH: u8 = 0x30;
 const PUBACK: u8 = 0x40;
 const SUBSCRIBE: u8 = 0x82;
 const SUBACK: u8 = 0x90;
 const PINGREQ: u8 = 0xc0;
-const DISCONNECT: u8 = 0xe0;
-/// The flags of CONNECT: a user name, a password, and a will with QoS 1.
-const CONNECT_FLAGS: u8 = 0b1100_1100;
+pub(super) const DISCONNECT: u8 = 0xe0;
+/// The flags of CONNECT for a user name and a password.
+const LOGIN_FLAGS: u8 = 0b1100_0000;
+/// The flags of CONNECT for a will with QoS 1.
+const WILL_FLAGS: u8 = 0b0000_1100;
 /// The options of a subscription: QoS 1, and no retained messages.
 const SUBSCRIPTION_OPTIONS: u8 = 0b0010_0001;
-const SESSION_EXPIRY: u8 = 0x11;
+pub(super) const SESSION_EXPIRY: u8 = 0x11;
 const WILL_DELAY: u8 = 0x18;
+const REASON_STRING: u8 = 0x1f;
 const SESSION_EXPIRY_S: u32 = 3_600;
 
 /// The Keep Alive of all devices, in seconds.
@@ -44,7 +47,29 @@ pub(super) struct MqttDevice {
     connection: Connection,
 }
 
-struct Connection {
+/// A node's answer to a CONNECT or a SUBSCRIBE that it does not accept.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{packet} was refused with the reason code {code:#x}: {text}")]
+pub(super) struct Refusal {
+    packet: &'static str,
+    pub(super) code: u8,
+    text: String,
+}
+
+impl Refusal {
+    /// `properties` begins with the answer's list of properties, in which a node sends only the Reason String.
+    fn new(packet: &'static str, code: u8, properties: &[u8]) -> Self {
+        let text = || {
+            let (length, count) = variable_integer(properties)?;
+            let string = properties.get(count..count + length)?.strip_prefix(&[REASON_STRING])?;
+            Some(String::from_utf8_lossy(string.get(2..)?).into_owned())
+        };
+        Self { packet, code, text: text().unwrap_or_else(|| "the node gave no reason".to_owned()) }
+    }
+}
+
+/// The connection of an MQTT 5 client. Packets are collected, and sent when the client waits for an answer.
+pub(super) struct Connection {
     stream: TcpStream,
     received: BytesMut,
     sending: Vec<u8>,
@@ -97,27 +122,63 @@ impl MqttDevice {
 impl Connection {
     /// Connects, and subscribes unless the session is present. True: it was present.
     async fn open(device: &Device, address: SocketAddr) -> anyhow::Result<(Self, bool)> {
-        let socket = TcpSocket::new_v4()?;
-        socket.bind((source_of(device.number), 0).into())?;
-        let stream = socket.connect(address).await?;
-        stream.set_nodelay(true)?;
-        let mut connection = Self { stream, received: BytesMut::new(), sending: Vec::new() };
-        put_packet(&mut connection.sending, CONNECT, &connect_body(device));
-        let answer = connection.expect(CONNACK).await?;
-        let &[flags, reason, ..] = &answer[..] else { bail!("CONNACK is malformed") };
-        ensure!(reason == 0, "CONNECT was refused with the reason code {reason:#x}");
-        let is_present = flags & 1 != 0;
+        let mut connection = Self::new(source_of(device.number), address).await?;
+        connection.put(CONNECT, &connect_body(device));
+        let is_present = connection.accepted().await?;
         if !is_present {
-            let mut body = vec![0, 1, 0];
-            for topic in &device.topics {
-                put_sized(&mut body, topic.as_bytes());
-                body.push(SUBSCRIPTION_OPTIONS);
-            }
-            put_packet(&mut connection.sending, SUBSCRIBE, &body);
-            let answer = connection.expect(SUBACK).await?;
-            ensure!(answer.ends_with(&[1, 1]), "SUBSCRIBE was refused: {answer:?}");
+            connection.subscribe(&device.topics);
+            connection.subscribed().await?;
         }
         Ok((connection, is_present))
+    }
+
+    pub(super) async fn new(source: Ipv4Addr, address: SocketAddr) -> anyhow::Result<Self> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind((source, 0).into())?;
+        let stream = socket.connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, received: BytesMut::new(), sending: Vec::new() })
+    }
+
+    pub(super) fn put(&mut self, kind: u8, body: &[u8]) {
+        put_packet(&mut self.sending, kind, body);
+    }
+
+    /// Waits for CONNACK, and returns whether the session was present.
+    pub(super) async fn accepted(&mut self) -> anyhow::Result<bool> {
+        match &*self.expect(CONNACK).await? {
+            [flags, 0, ..] => Ok(flags & 1 != 0),
+            [_, code, properties @ ..] => Err(Refusal::new("CONNECT", *code, properties).into()),
+            _ => bail!("CONNACK is malformed"),
+        }
+    }
+
+    pub(super) fn subscribe(&mut self, filters: &[String; 2]) {
+        let mut body = vec![0, 1, 0];
+        for filter in filters {
+            put_sized(&mut body, filter.as_bytes());
+            body.push(SUBSCRIPTION_OPTIONS);
+        }
+        self.put(SUBSCRIBE, &body);
+    }
+
+    /// Waits for the SUBACK that grants both filters.
+    pub(super) async fn subscribed(&mut self) -> anyhow::Result<()> {
+        match &*self.expect(SUBACK).await? {
+            [.., 1, 1] => Ok(()),
+            [_, _, properties @ .., first, second] => {
+                Err(Refusal::new("SUBSCRIBE", *first.max(second), properties).into())
+            }
+            _ => bail!("SUBACK is malformed"),
+        }
+    }
+
+    /// Sends the last packets, and waits until the node closes the connection. The client then resets the connection, so that
+    /// no port remains in the state TIME_WAIT.
+    pub(super) async fn finish(mut self) -> anyhow::Result<()> {
+        self.send().await?;
+        while self.read().await.is_ok() {}
+        Ok(rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO))?)
     }
 
     async fn expect(&mut self, kind: u8) -> anyhow::Result<Bytes> {
@@ -180,13 +241,19 @@ impl Connection {
     }
 }
 
-fn connect_body(device: &Device) -> Vec<u8> {
+/// A CONNECT with a password, up to the client identifier.
+pub(super) fn connect_head(id: &str, flags: u8, keep_alive_s: u16, expiry_s: u32) -> Vec<u8> {
     let mut body = Vec::new();
     put_sized(&mut body, b"MQTT");
-    body.extend([5, CONNECT_FLAGS]);
-    body.put_u16(KEEP_ALIVE_S);
-    put_number_property(&mut body, SESSION_EXPIRY, SESSION_EXPIRY_S);
-    put_sized(&mut body, device.client_id().as_bytes());
+    body.extend([5, LOGIN_FLAGS | flags]);
+    body.put_u16(keep_alive_s);
+    put_number_property(&mut body, SESSION_EXPIRY, expiry_s);
+    put_sized(&mut body, id.as_bytes());
+    body
+}
+
+fn connect_body(device: &Device) -> Vec<u8> {
+    let mut body = connect_head(&device.client_id(), WILL_FLAGS, KEEP_ALIVE_S, SESSION_EXPIRY_S);
     put_number_property(&mut body, WILL_DELAY, device.will_delay_s);
     put_sized(&mut body, device.will_topic.as_bytes());
     put_sized(&mut body, &device.will());
@@ -196,12 +263,12 @@ fn connect_body(device: &Device) -> Vec<u8> {
 }
 
 /// A list of properties that has only this one.
-fn put_number_property(body: &mut Vec<u8>, property: u8, number: u32) {
+pub(super) fn put_number_property(body: &mut Vec<u8>, property: u8, number: u32) {
     body.extend([5, property]);
     body.put_u32(number);
 }
 
-fn put_sized(body: &mut Vec<u8>, bytes: &[u8]) {
+pub(super) fn put_sized(body: &mut Vec<u8>, bytes: &[u8]) {
     body.put_u16(bytes.len() as u16);
     body.extend(bytes);
 }
@@ -243,6 +310,13 @@ fn split_publish(mut body: Bytes) -> Option<(u16, Bytes)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_has_the_text_of_the_node() {
+        let refusal = Refusal::new("SUBSCRIBE", 0x97, b"\x07\x1f\0\x04full\x97\x97");
+        assert_eq!(refusal.to_string(), "SUBSCRIBE was refused with the reason code 0x97: full");
+        assert_eq!(Refusal::new("CONNECT", 0x97, b"\0").text, "the node gave no reason");
+    }
 
     #[test]
     fn a_packet_is_taken_only_when_it_is_whole() {

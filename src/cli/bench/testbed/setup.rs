@@ -83,7 +83,12 @@ impl TestbedArguments {
 impl<'a> Setup<'a> {
     /// The same on the cluster of a profile, if one was chosen.
     pub(in crate::bench) fn or_profile(self, choice: &'a ProfileChoice) -> Self {
-        Self { profile: choice.profile.as_deref(), ..self }
+        self.or_profile_at(choice.profile.as_deref())
+    }
+
+    /// The same on the cluster of the profile in this file, if there is one.
+    pub(in crate::bench) fn or_profile_at(self, profile: Option<&'a Path>) -> Self {
+        Self { profile, ..self }
     }
 
     /// The same with nodes that serve so many connections.
