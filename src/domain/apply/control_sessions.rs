@@ -499,7 +499,7 @@ mod tests {
         assert_eq!(session_changes(&effects), [(ONE, SessionChange::Changed { before })]);
         for session in [ONE, TWO] {
             let session = fixture.machine.session(session).unwrap();
-            assert_eq!(session.properties()["team"], "x");
+            assert!(session.properties().get("team").is_some_and(|it| it == "x"));
             assert_eq!(session.role_version(), 1, "the roles are the same");
         }
     }

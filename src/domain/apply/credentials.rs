@@ -73,7 +73,7 @@ pub(super) fn end_sessions_of(
 }
 
 fn digest_of(session: &Session) -> Option<&str> {
-    session.properties().get(TOKEN_DIGEST).map(String::as_str)
+    session.properties().get(TOKEN_DIGEST).map(|it| &it[..])
 }
 
 fn end_where(

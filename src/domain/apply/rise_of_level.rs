@@ -55,7 +55,7 @@ fn keep_assigned_properties(sessions: &mut SessionTable, configuration: &Configu
         let assigned = named.filter(|(key, value)| store.trusts(key, value) == Some(false));
         Some((
             session.id(),
-            session.profile().with_assigned(assigned.map(|(key, _)| key.as_str()))?,
+            session.profile().with_assigned(assigned.map(|(key, _)| &key[..]))?,
         ))
     };
     for (id, profile) in sessions.iter().filter_map(marked).collect::<Vec<_>>() {
