@@ -12,15 +12,17 @@ use std::time::Duration;
 
 use super::certificate::expiry::Expiry;
 use super::files::with_causes;
-use quorate_runtime::clock::{Clock, milliseconds};
+use quorate_runtime::clock::Clock;
 use quorate_runtime::config::settings::{NodeSettings, TlsFiles};
 use quorate_runtime::telemetry::{event, metrics};
 use quorate_transport::TlsError;
-use quorate_transport::certificate::{Pem, key_beside, make_web};
+use quorate_transport::certificate::{Pem, WEB_DAYS_MAX, key_beside, make_web};
 use quorate_transport::tls::Identity;
 
 /// How long before its end a node replaces a certificate that it has made.
 const RENEW_BEFORE: Duration = Duration::from_secs(60 * 24 * 3600);
+/// With more time left, such a certificate was made by a clock that was ahead, and its validity has not begun.
+const NOT_VALID_YET: Duration = Duration::from_secs((WEB_DAYS_MAX - 1) * 24 * 3600);
 
 /// A certificate for browsers beside the node's own.
 #[derive(Debug)]
@@ -118,11 +120,16 @@ impl WebCertificate {
                 }
             }
             Source::Authority { certificate, hosts } => {
-                let due = self.clock.wall_ms().saturating_add(milliseconds(RENEW_BEFORE));
-                let ends_soon = self.identity.ends_at_ms().is_some_and(|end| end <= due);
+                let now_ms = self.clock.wall_ms();
+                let left = |end: u64| Duration::from_millis(end.saturating_sub(now_ms));
+                let is_due = self
+                    .identity
+                    .ends_at_ms()
+                    .map(left)
+                    .is_some_and(|left| left <= RENEW_BEFORE || left > NOT_VALID_YET);
                 let found = node.hosts();
                 // Without the key the present one is kept, and its end is announced.
-                if (ends_soon || found != *hosts)
+                if (is_due || found != *hosts)
                     && let Ok(identity) = made(certificate, &found, self.clock)
                 {
                     *hosts = found;
@@ -190,6 +197,20 @@ mod tests {
     fn node(settings: &NodeSettings) -> Identity {
         let files = settings.tls.as_ref().unwrap();
         Identity::load(&files.certificate, &files.key).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_certificate_from_a_wrong_clock_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let (settings, _) = settings(dir.path());
+        let (node, clock) = (node(&settings), Clock::starting_at(NOW_MS).for_node());
+        let right = WebCertificate::load(&settings, &node, clock).unwrap().unwrap();
+        clock.set_machine_error(2 * 86_400_000);
+        let mut own = WebCertificate::load(&settings, &node, clock).unwrap().unwrap();
+        assert!(own.identity().ends_at_ms() > right.identity().ends_at_ms());
+        clock.set_machine_error(0);
+        own.check(&node);
+        assert_eq!(own.identity().ends_at_ms(), right.identity().ends_at_ms());
     }
 
     #[tokio::test(start_paused = true)]

@@ -233,6 +233,7 @@ impl Core {
             state_bytes: view.state_bytes(),
             backup: view.configuration().backup(),
             state_limit_bytes: view.configuration().state_limit().map(|limit| limit.bytes),
+            wall_ms: self.clock.wall_ms(),
             missing_links: self.missing_links(),
             waiting_for: self.waiting.now(self.clock).map(|(reason, _)| reason),
             nodes: by_name(nodes),

@@ -188,6 +188,8 @@ pub struct ClusterStatus {
     pub state_limit_bytes: Option<u64>,
     /// The record of the continuous backup.
     pub backup: Option<BackupRecord>,
+    /// The common time of this status, in milliseconds since the Unix epoch.
+    pub wall_ms: u64,
     /// Live members that are not connected to each other.
     pub missing_links: Vec<(NodeName, NodeName)>,
     /// What this node waits for, if it is not ready.
@@ -246,6 +248,8 @@ pub struct NodeReport {
     pub backlog: Option<Backlog>,
     /// The age of the oldest entry in its log, in milliseconds. An earlier release does not report it.
     pub retained_ms: Option<u64>,
+    /// How far its machine's clock is ahead of the common time, in milliseconds. An earlier release does not report it.
+    pub clock_offset_ms: Option<i64>,
 }
 
 /// How many plans there are to drain this node; clones share them.

@@ -9,12 +9,17 @@ use rustls::pki_types::CertificateDer;
 
 use super::error::TlsError;
 use super::tls::{certificates, parse_certificates};
+#[cfg(feature = "server")]
+use quorate_runtime::clock::Clock;
 
 /// The trusted certificate authorities (CAs). Clones share the same CAs, and so do a node's TLS settings. After
 /// [`renew`](Self::renew), the node verifies every new handshake, from peers and from clients, against the new CAs.
 #[derive(Debug, Clone)]
 pub struct Authority {
     roots: Arc<RwLock<Arc<RootCertStore>>>,
+    /// Decides whether the certificates that a node is shown are valid yet, or still.
+    #[cfg(feature = "server")]
+    clock: Clock,
 }
 
 impl Authority {
@@ -39,7 +44,18 @@ impl Authority {
         for certificate in certificates {
             roots.add(certificate).map_err(|source| TlsError::Authority { source })?;
         }
-        Ok(Self { roots: Arc::new(RwLock::new(Arc::new(roots))) })
+        Ok(Self {
+            roots: Arc::new(RwLock::new(Arc::new(roots))),
+            #[cfg(feature = "server")]
+            clock: Clock::system(),
+        })
+    }
+
+    /// Lets a node verify the certificates of peers and clients by the time of `clock` instead of the machine's.
+    #[cfg(feature = "server")]
+    #[must_use]
+    pub fn with_clock(self, clock: Clock) -> Self {
+        Self { clock, ..self }
     }
 
     pub(super) fn roots(&self) -> Arc<RootCertStore> {
@@ -59,6 +75,8 @@ pub(super) use verifier::Verifier;
 
 #[cfg(feature = "server")]
 mod verifier {
+    use std::time::Duration;
+
     use rustls::client::WebPkiServerVerifier;
     use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
     use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
@@ -90,6 +108,11 @@ mod verifier {
             };
             Self { authority: authority.clone(), role, hints }
         }
+
+        /// The time of the verification. The TLS library would use the machine's clock.
+        pub(crate) fn now(&self) -> UnixTime {
+            UnixTime::since_unix_epoch(Duration::from_millis(self.authority.clock.wall_ms()))
+        }
     }
 
     fn unusable(error: VerifierBuilderError) -> Error {
@@ -103,12 +126,18 @@ mod verifier {
             intermediates: &[CertificateDer<'_>],
             server_name: &ServerName<'_>,
             ocsp_response: &[u8],
-            now: UnixTime,
+            _: UnixTime,
         ) -> Result<ServerCertVerified, Error> {
             WebPkiServerVerifier::builder_with_provider(self.authority.roots(), provider())
                 .build()
                 .map_err(unusable)?
-                .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+                .verify_server_cert(
+                    end_entity,
+                    intermediates,
+                    server_name,
+                    ocsp_response,
+                    self.now(),
+                )
         }
 
         fn verify_tls12_signature(
@@ -149,12 +178,12 @@ mod verifier {
             &self,
             end_entity: &CertificateDer<'_>,
             intermediates: &[CertificateDer<'_>],
-            now: UnixTime,
+            _: UnixTime,
         ) -> Result<ClientCertVerified, Error> {
             WebPkiClientVerifier::builder_with_provider(self.authority.roots(), provider())
                 .build()
                 .map_err(unusable)?
-                .verify_client_cert(end_entity, intermediates, now)
+                .verify_client_cert(end_entity, intermediates, self.now())
         }
 
         fn verify_tls12_signature(

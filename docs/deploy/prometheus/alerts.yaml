@@ -176,6 +176,14 @@ groups:
           summary: '{{ $labels.instance }} has restarted {{ $value }} times within an hour.'
           runbook_url: docs/monitoring.md#quoraterestartsoften
 
+      - alert: QuorateClockDiffers
+        expr: abs(quorate_clock_offset_seconds) >= 2
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} differs from the common time by {{ $value | humanizeDuration }}.'
+          runbook_url: docs/monitoring.md#quorateclockdiffers
+
       # All nodes report the figures of each queue. The minimum ignores a node that is cut off and still sees finished jobs.
       # A webhook without a file has its own alert.
       - alert: QuorateQueueBehind

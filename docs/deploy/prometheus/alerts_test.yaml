@@ -463,6 +463,22 @@ tests:
               summary: 'n1 has restarted 3 times within an hour.'
               runbook_url: docs/monitoring.md#quoraterestartsoften
 
+  - name: one clock is slightly ahead, and another falls behind until it is corrected
+    interval: 1m
+    input_series:
+      - {series: 'quorate_clock_offset_seconds{cluster="prod", instance="n1"}', values: '1.5x10'}
+      - {series: 'quorate_clock_offset_seconds{cluster="prod", instance="n2"}', values: '0 0 -120x3 0x4'}
+    alert_rule_test:
+      - {alertname: QuorateClockDiffers, eval_time: 2m}
+      - alertname: QuorateClockDiffers
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {cluster: prod, instance: n2, severity: warning}
+            exp_annotations:
+              summary: 'The clock of n2 differs from the common time by 2m 0s.'
+              runbook_url: docs/monitoring.md#quorateclockdiffers
+      - {alertname: QuorateClockDiffers, eval_time: 7m}
+
   - name: a job stays in its queue, and then only on a node that is cut off
     interval: 1m
     input_series:

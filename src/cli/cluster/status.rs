@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::profile::{ProfileArguments, unseen};
 use crate::{output, runtime};
-use quorate_runtime::clock::Clock;
+use quorate_runtime::clock::{CLOCK_OFFSET_MS_MAX, Clock};
 use quorate_runtime::supervisor::ExitCode;
 
 /// Interval of `--watch`.
@@ -193,6 +193,16 @@ fn backlog(node: &Value) -> String {
     noticeable.map(line).collect()
 }
 
+/// A line for a node whose machine has a wrong clock.
+fn wrong_clock(node: &Value) -> Option<String> {
+    let (name, offset_ms) = (node.get("name")?.as_str()?, node.get("clock_offset_ms")?.as_i64()?);
+    let side = if offset_ms > 0 { "ahead of" } else { "behind" };
+    (offset_ms.unsigned_abs() >= CLOCK_OFFSET_MS_MAX).then(|| {
+        let offset = span(offset_ms.unsigned_abs());
+        format!("the clock of {name} is {offset} {side} the common time: check its time synchronization\n")
+    })
+}
+
 fn span(ms: u64) -> String {
     match ms / 1_000 {
         seconds @ ..120 => format!("{seconds} s"),
@@ -246,7 +256,8 @@ fn render(status: &Value) -> String {
         .collect();
     let size = state_size(status);
     let retained = retained(nodes) + &backup(status).unwrap_or_default();
-    let backlogs: String = nodes.iter().map(backlog).collect();
+    let clocks = nodes.iter().filter_map(wrong_clock);
+    let backlogs: String = nodes.iter().map(backlog).chain(clocks).collect();
     let waits = match status.get("waiting_for").and_then(Value::as_str) {
         Some(reason) => format!("the node that answers waits for {reason}\n"),
         None => String::new(),
@@ -305,6 +316,16 @@ mod tests {
         );
         assert_eq!(retained(&nodes), "the log reaches back 10 min\n");
         assert_eq!(retained(&nodes[1..]), "");
+    }
+
+    #[test]
+    fn a_clock_that_differs_by_seconds_is_shown() {
+        let line = |ms: Option<i64>| {
+            wrong_clock(&serde_json::json!({"name": "n2", "clock_offset_ms": ms}))
+        };
+        assert_eq!([None, Some(1_999), Some(-1_999)].map(line), [None, None, None]);
+        assert!(line(Some(3_000)).unwrap().starts_with("the clock of n2 is 3 s ahead of the"));
+        assert!(line(Some(-120_000)).unwrap().starts_with("the clock of n2 is 2 min behind the"));
     }
 
     #[test]

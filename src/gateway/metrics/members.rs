@@ -239,7 +239,9 @@ async fn own(context: &GatewayContext, call: &MetricsCall) -> NodeMetrics {
             (settings.cloned().unwrap_or_default(), settings.is_none())
         }
         Some(NodeDetail::LogLines(last_ms)) => {
-            let since = context.clock.wall_ms().saturating_sub(last_ms.into());
+            // Log lines are stamped by the machine's clock.
+            let now_ms = u64::try_from(context.clock.machine_us() / 1_000).unwrap_or(0);
+            let since = now_ms.saturating_sub(last_ms.into());
             recent_lines::since(since, bytes_max)
         }
     };

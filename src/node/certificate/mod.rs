@@ -54,6 +54,7 @@ impl Certificate {
         };
         let taken = content(&files);
         let (authority, identity) = tls::load(&files)?;
+        let authority = authority.with_clock(clock);
         let web = WebCertificate::load(settings, &identity, clock)?;
         for warning in warnings(settings, &files, &identity) {
             tracing::warn!(event = event::SETTING_DOUBTFUL, warning, "setting");

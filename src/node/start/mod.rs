@@ -96,6 +96,7 @@ pub(super) async fn build(
     directory: Option<LockedDirectory>,
 ) -> Result<Node, NodeError> {
     let Environment { disk, clock, network, index } = environment;
+    let clock = clock.for_node();
     let health = Health::starting(clock.now());
     let slot = match &network {
         Network::System { .. } => watch::Sender::new(None),

@@ -34,6 +34,7 @@ impl Core {
         metrics::sessions_behind(backlog.sessions_behind, backlog.oldest_behind_ms);
         metrics::logins_waiting(backlog.logins_waiting, backlog.oldest_login_ms);
         metrics::log_retained(report.retained_ms.unwrap_or(0));
+        metrics::clock_offset(report.clock_offset_ms.unwrap_or(0));
         let view = self.log_state.state.view();
         let limit = view.configuration().state_limit();
         metrics::state_size(view.state_bytes(), limit.map(|limit| limit.bytes));

@@ -248,7 +248,7 @@ impl Upkeep {
         let oldest_ms = now_ms.saturating_sub(milliseconds(self.retention.retain_age));
         let is_old = |segment: &SegmentSummary| {
             let ended = ended_at(segments, segment, now_ms, |segment| self.wall_ms_of(segment));
-            ended.is_some_and(|ended_ms| ended_ms < oldest_ms)
+            self.clock.is_compared() && ended.is_some_and(|ended_ms| ended_ms < oldest_ms)
         };
         purge_upto(segments, newest, keep, is_old).filter(|upto| *upto >= self.log.first_index())
     }

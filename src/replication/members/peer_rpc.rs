@@ -6,12 +6,15 @@
 //!                                          · applied u64 · topics u64 · sessions u64
 //!                                          · snapshot bytes received u64 · of u64, 0 without a transfer
 //!                                          · [sessions behind u64 · oldest ms u64 · logins u64 · oldest ms u64
-//!                                          · congested ms u64 · retained ms u64], which earlier releases omit
+//!                                          · congested ms u64 · retained ms u64 · clock offset ms i64],
+//!                                          which earlier releases omit
 //! state hash   ask 3 · entry u64    answer hash u64
 //! records      ask 4 · see records  answer see records
 //! extent       ask 5 · –            answer see records
 //! hand over    ask 6 · node u64     answer node u64: who is to lead; in the request 0 for any
 //! fitness      ask 7 · –            answer state u8 · can flush u8 · committed u64 · applied u64
+//!                                          · [machine µs i64 · common µs i64 · known u8 · majority u8],
+//!                                          which earlier releases omit
 //! ```
 //!
 //! A member that cannot answer ends the stream without one.
@@ -22,10 +25,12 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ReadPolicy, ServerState};
+use parking_lot::Mutex;
 use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
+use crate::background::common_time::Standing;
 use crate::background::oldest_entry::OldestEntry;
 use crate::background::quorum_watch::QuorumView;
 use crate::backlog::{Backlog, WaitingClients};
@@ -51,6 +56,7 @@ pub(crate) const EXTENT: u8 = 5;
 const HAND_OVER: u8 = 6;
 const FITNESS: u8 = 7;
 const FITNESS_BYTES: usize = 18;
+const TIME_BYTES: usize = 18;
 const REPORT_VERSION: u8 = 2;
 const REPORT_BYTES: usize = 59;
 /// Entries that a member may lack to become the leader on request. It receives them in a moment.
@@ -79,6 +85,15 @@ pub(crate) struct RpcServer {
     pub(crate) waiting_clients: WaitingClients,
     pub(crate) oldest_entry: OldestEntry,
     pub(crate) clock: Clock,
+    pub(crate) time_standing: Arc<Mutex<Standing>>,
+}
+
+/// A member's clock and its common time, in microseconds since the Unix epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MemberTime {
+    pub(crate) machine_us: i64,
+    pub(crate) common_us: i64,
+    pub(crate) standing: Standing,
 }
 
 /// What decides whether a voter can acknowledge writes.
@@ -131,6 +146,7 @@ impl RpcServer {
             }),
             backlog: Some(self.waiting_clients.backlog()),
             retained_ms: Some(self.oldest_entry.age_ms(self.clock.wall_ms())),
+            clock_offset_ms: Some(self.clock.offset_ms()),
         }
     }
 
@@ -147,6 +163,15 @@ impl RpcServer {
         let state = *self.state.borrow();
         let (can_flush, committed) = (self.health.trouble().is_none(), self.committed());
         Fitness { state, can_flush, committed, applied: self.applied.view().applied() }
+    }
+
+    fn time(&self) -> MemberTime {
+        let standing = *self.time_standing.lock();
+        MemberTime {
+            machine_us: self.clock.machine_us(),
+            common_us: self.clock.wall_us(),
+            standing,
+        }
     }
 
     /// Lets a voter lead in place of this node: `to`, or with 0 the one with the longest log. Returns
@@ -187,7 +212,7 @@ pub(crate) async fn answer(rpc_server: &RpcServer, ask: u8, mut question: Bytes)
     match ask {
         READ_INDEX => rpc_server.read_index().await.map(number),
         REPORT => Some(report_bytes(&rpc_server.report())),
-        FITNESS => Some(fitness_bytes(rpc_server.fitness())),
+        FITNESS => Some(fitness_bytes(rpc_server.fitness(), rpc_server.time())),
         HASH if question.len() == 8 => {
             rpc_server.applied.hash_at(question.get_u64_le()).map(number)
         }
@@ -242,6 +267,16 @@ pub(crate) async fn fitness(
     take_fitness(answer).ok_or(PeerFault::Closed)
 }
 
+/// Requests a member's time, which comes with its fitness. `None` if the member runs an earlier release.
+pub(crate) async fn time(
+    peers: &Peers,
+    member: u64,
+    patience: Duration,
+) -> Result<Option<MemberTime>, PeerFault> {
+    let answer = peers.call(member, Lane::Ask, Bytes::from_static(&[FITNESS]), patience).await?;
+    Ok(take_time(&answer))
+}
+
 /// Requests a member's state hash after `entry`.
 pub(crate) async fn hash_at(
     peers: &Peers,
@@ -289,14 +324,27 @@ const STATES: [NodeState; 12] = [
 ];
 const ROLES: [Role; 4] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner];
 
-fn fitness_bytes(fitness: Fitness) -> Bytes {
+fn fitness_bytes(fitness: Fitness, time: MemberTime) -> Bytes {
     let state = STATES.iter().position(|state| *state == fitness.state).unwrap_or(0);
-    let mut buffer = BytesMut::with_capacity(FITNESS_BYTES);
+    let mut buffer = BytesMut::with_capacity(FITNESS_BYTES + TIME_BYTES);
     buffer.put_u8(state as u8);
     buffer.put_u8(fitness.can_flush.into());
     buffer.put_u64_le(fitness.committed);
     buffer.put_u64_le(fitness.applied);
+    buffer.put_i64_le(time.machine_us);
+    buffer.put_i64_le(time.common_us);
+    buffer.put_u8(time.standing.is_known.into());
+    buffer.put_u8(time.standing.has_majority.into());
     buffer.freeze()
+}
+
+fn take_time(answer: &[u8]) -> Option<MemberTime> {
+    let mut buffer = answer.get(FITNESS_BYTES..FITNESS_BYTES + TIME_BYTES)?;
+    Some(MemberTime {
+        machine_us: buffer.get_i64_le(),
+        common_us: buffer.get_i64_le(),
+        standing: Standing { is_known: buffer.get_u8() != 0, has_majority: buffer.get_u8() != 0 },
+    })
 }
 
 fn take_fitness(mut buffer: Bytes) -> Option<Fitness> {
@@ -334,6 +382,7 @@ pub(crate) fn report_bytes(report: &NodeReport) -> Bytes {
         buffer.put_u64_le(backlog.oldest_login_ms);
         buffer.put_u64_le(backlog.congested_ms);
         report.retained_ms.into_iter().for_each(|ms| buffer.put_u64_le(ms));
+        report.clock_offset_ms.into_iter().for_each(|ms| buffer.put_i64_le(ms));
     }
     buffer.freeze()
 }
@@ -365,6 +414,7 @@ pub(crate) fn take_report(mut buffer: Bytes) -> Result<NodeReport, CodecError> {
         },
         backlog: take_backlog(&mut buffer),
         retained_ms: buffer.try_get_u64_le().ok(),
+        clock_offset_ms: buffer.try_get_i64_le().ok(),
     })
 }
 
@@ -387,7 +437,13 @@ mod tests {
     fn fitness_has_fixed_bytes_and_cut_ones_are_refused() {
         let fitness =
             Fitness { state: NodeState::Ready, can_flush: true, committed: 3, applied: 2 };
-        let bytes = fitness_bytes(fitness);
+        let standing = Standing { is_known: true, has_majority: false };
+        let time = MemberTime { machine_us: 5, common_us: -6, standing };
+        let whole = fitness_bytes(fitness, time);
+        assert_eq!((take_fitness(whole.clone()), take_time(&whole)), (Some(fitness), Some(time)));
+        assert!((0..whole.len()).all(|cut| take_time(&whole[..cut]).is_none()));
+        // The answer of an earlier release.
+        let bytes = whole.slice(..FITNESS_BYTES);
         assert_eq!(bytes[..], [4, 1, 3, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(take_fitness(bytes.clone()), Some(fitness));
         assert!((0..bytes.len()).all(|cut| take_fitness(bytes.slice(..cut)).is_none()));
@@ -410,10 +466,16 @@ mod tests {
                         .then_some(Transfer { received_bytes: 0, file_bytes: 6 }),
                     backlog: Some(Backlog { logins_waiting: 7, ..Backlog::default() }),
                     retained_ms: Some(8),
+                    clock_offset_ms: Some(-9),
                 };
                 let bytes = report_bytes(&report);
                 assert_eq!(take_report(bytes.clone()), Ok(report.clone()));
-                let of_earlier_release = NodeReport { backlog: None, retained_ms: None, ..report };
+                let of_earlier_release = NodeReport {
+                    backlog: None,
+                    retained_ms: None,
+                    clock_offset_ms: None,
+                    ..report
+                };
                 assert_eq!(take_report(bytes.slice(..REPORT_BYTES)), Ok(of_earlier_release));
                 for cut in 0..REPORT_BYTES {
                     assert!(take_report(bytes.slice(..cut)).is_err(), "cut at {cut}");

@@ -192,6 +192,7 @@ impl Proposer {
                 return;
             }
         }
+        self.clock.compared().await;
         let base_ms = self.applied.lock().machine.log_time_ms();
         self.log_time.begin(term, base_ms);
         self.forwarded.begin(term);

@@ -284,6 +284,7 @@ impl Assembly {
             waiting_clients: WaitingClients::new(self.clock),
             oldest_entry: OldestEntry::default(),
             clock: self.clock,
+            time_standing: Arc::default(),
         };
         Core {
             member: self.member.clone(),
@@ -386,8 +387,9 @@ impl Assembly {
                 if let Some(head) = loaded.filter(|_| !is_alone)
                     && continue_from(&self.store.log, &head).await.map_err(state_fault)?
                 {
-                    tracing::warn!(
-                        event = event::LOG_REPLACED,
+                    // A crash came between the snapshot and the change of the log. Nothing is damaged.
+                    tracing::info!(
+                        event = event::SNAPSHOT_INSTALLED,
                         entry = head.index,
                         "the log does not continue from the snapshot, so a new log begins after the snapshot"
                     );

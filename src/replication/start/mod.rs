@@ -9,6 +9,7 @@
 //! | `lanes`, one `lane` per stream | consensus | serves the streams of other members | its group stops, or the stream ends |
 //! | `proposer` | consensus | puts commands into entries | its group stops |
 //! | `quorum watch` | consensus | whether there is a quorum | its group stops |
+//! | `common time` | consensus | the node's wall time | its group stops |
 //! | `lifecycle` | consensus | the node's state, admission of peers, the vote gate | its group stops |
 //! | `cluster duties` | consensus | bootstrap, node starts and losses, expiry | its group stops |
 //! | `directory notes` | consensus | stores that the log has begun, that this run counts, and the members | its group stops |
@@ -111,7 +112,7 @@ impl Replication {
         clock: Clock,
     ) -> BoxFuture<'_, Result<Self, StartError>> {
         // The body of an `async fn` is compiled in each crate that awaits it, and this one has the whole Raft library.
-        Box::pin(Self::start_or_join_anew(settings, supervisor, clock))
+        Box::pin(Self::start_or_join_anew(settings, supervisor, clock.for_node()))
     }
 
     async fn start_or_join_anew(

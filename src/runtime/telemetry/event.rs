@@ -321,6 +321,18 @@ events! {
         can grow until this replica runs out of memory. Give the replica as much memory as the voters have. \
         Alternatively, lower the cluster's limit by reducing `limits.state_bytes` on any one voter."]
     STATE_LIMIT_TOO_HIGH = "Q-242";
+    /// The clock of this machine differs from the voters' common time by 2 s or more.
+    #[remedy = "Correct the machine's clock, and check its time synchronization (NTP). The field `offset_ms` is \
+        positive if the clock is ahead. The node keeps serving, and uses the [common time](docs/operate/clocks.md) \
+        meanwhile."]
+    CLOCK_DIFFERS = "Q-250";
+    /// The clock of this machine agrees with the voters' common time again.
+    #[remedy = "Nothing."]
+    CLOCK_AGREES = "Q-251";
+    /// The clocks of the reachable voters disagree, and none of these voters knows the common time.
+    #[remedy = "Correct the wrong clock, or start the missing voters. Until then, the node uses \
+        [the earlier clock](docs/operate/clocks.md#what-the-voters-can-promise)."]
+    TIME_GUESSED = "Q-252";
 
     /// The node opened a UDP socket. The fields show the buffer sizes that the kernel granted.
     #[remedy = "If the kernel granted smaller buffers than requested, raise `net.core.rmem_max` and \

@@ -648,6 +648,11 @@ const PEERS: &[Metric] = &[
     gauge("quorate_voters_recorded", Unit::Count, "Voters of the cluster, connected or not."),
     gauge("quorate_voters_connected", Unit::Count, "Other voters that are connected now."),
     gauge(
+        "quorate_clock_offset_seconds",
+        Unit::Seconds,
+        "How far this machine's clock is ahead of the voters' common time; negative if it is behind.",
+    ),
+    gauge(
         "quorate_peer_links_missing",
         Unit::Count,
         "Pairs of reachable members that are not connected to each other.",

@@ -182,6 +182,11 @@ pub fn peer_link(peer: &str, round_trip: Option<Duration>, wall_ms: u64) {
     }
 }
 
+/// This machine's clock is this far ahead of the voters' common time.
+pub fn clock_offset(offset_ms: i64) {
+    gauge!("quorate_clock_offset_seconds").set(offset_ms as f64 / 1e3);
+}
+
 /// These nodes are members: the series about others are left off the page.
 pub fn members<'a>(names: impl Iterator<Item = &'a str>) {
     if let Some(recorder) = Recorder::installed() {

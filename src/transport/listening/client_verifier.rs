@@ -6,7 +6,6 @@
 
 use std::fmt::Debug;
 use std::sync::Weak;
-use std::time::Duration;
 
 use parking_lot::RwLock;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -89,15 +88,11 @@ impl ClientVerifier {
         rules.and_then(|rules| rules.upgrade()).is_some_and(|rules| rules.trusts_devices())
     }
 
-    /// What the chain of a completed handshake is worth at this time.
-    pub(crate) fn classify(
-        &self,
-        chain: &[CertificateDer<'static>],
-        now_ms: u64,
-    ) -> Option<ClientCertificate> {
+    /// What the chain of a completed handshake is worth now.
+    pub(crate) fn classify(&self, chain: &[CertificateDer<'static>]) -> Option<ClientCertificate> {
         let (leaf, intermediates) = chain.split_first()?;
-        let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
-        let signed = |cluster: &Verifier| cluster.verify_client_cert(leaf, intermediates, now);
+        let signed =
+            |cluster: &Verifier| cluster.verify_client_cert(leaf, intermediates, cluster.now());
         match self.cluster.as_ref().is_some_and(|cluster| signed(cluster).is_ok()) {
             true => Some(ClientCertificate::Principal {
                 name: client_subject(leaf)?,

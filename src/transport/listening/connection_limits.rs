@@ -431,8 +431,7 @@ impl ConnectionPermit {
 
     /// What the chain that the connection's client has shown is worth now.
     pub(crate) fn classify(&self, chain: &[CertificateDer<'static>]) -> Option<ClientCertificate> {
-        let limits = &self.connection_limits;
-        limits.verifier.as_ref()?.classify(chain, limits.clock.wall_ms())
+        self.connection_limits.verifier.as_ref()?.classify(chain)
     }
 
     /// A peer broke the rules.

@@ -241,6 +241,7 @@ test('the overview knows the alerts of Prometheus, and a healthy cluster has non
     NoSpareVoter: [{ quorum: { live: 2, needed: 2, voters: 3 } }],
     StateDiverged: [{ nodes: [member('n1', { state: 'quarantined' })] }],
     FollowerBehind: [{ nodes: [member('n1'), member('n2', { last_index: 3999 })] }],
+    ClockDiffers: [{ nodes: [member('n1', { clock_offset_ms: 1999 }), member('n2', { clock_offset_ms: -2000 })] }],
     DiskSlow: [{}, { 'le 0.05': 190 }],
     DiskFillsUp: [{}, {}, [[0, 400], [hour, 300]]],
     FilesQuarantined: [{}, { quorate_quarantine_bytes: 1 }],

@@ -190,6 +190,7 @@ declare namespace Answer {
     topics?: number;
     sessions?: number;
     state_hash?: string;
+    clock_offset_ms?: number;
     transfer?: { received_bytes: number; file_bytes: number };
     /** Added by the console: when it last had a state. */
     seen?: number;

@@ -217,7 +217,7 @@ impl Rules {
         };
         let served = store.handlers().into_iter().filter(is_served).map(str::to_owned).collect();
         // Log time does not advance while the whole cluster is down, and credentials are valid by the calendar.
-        let now_ms = view.wall_time_ms().max(context.clock.wall_ms());
+        let now_ms = context.clock.wall_ms();
         let logins = view.configuration().logins().clone();
         Self { store, logins, seen: view.applied(), served, now_ms }
     }

@@ -213,7 +213,8 @@ impl Context {
 
     /// A cluster that waits for its feature level cannot record a backup.
     fn is_served(&self) -> bool {
-        self.replication.view().configuration().feature_level() >= FeatureLevel::SERVED
+        self.clock.is_compared()
+            && self.replication.view().configuration().feature_level() >= FeatureLevel::SERVED
     }
 
     pub(in crate::archive) fn count_upload(&self, bytes: u64) {

@@ -95,6 +95,8 @@ impl ClusterDuties {
     /// detached, one page at a time. While the state is quarantined the check is repeated after the
     /// resync.
     pub(super) async fn await_start(&self) {
+        // The node's clients and its duties wait for the start, and both need the common time.
+        self.clock.compared().await;
         let member = &self.core.member;
         let command = Command::NodeStarted(NodeStarted {
             node: member.id,

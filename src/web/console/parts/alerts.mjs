@@ -10,6 +10,7 @@ const BACKUP_LAG_SECONDS_MAX = 300;
 const SESSIONS_BEHIND_MIN = 10;
 const BEHIND_SECONDS_MAX = 30;
 const LOGIN_SECONDS_MAX = 2;
+const CLOCK_OFFSET_MS_MAX = 2000;
 const DISK_SECONDS_MIN = 4 * 3600;
 /** A shorter trend of the free disk space means little. */
 const TREND_MS_MIN = 15 * 60000;
@@ -36,11 +37,13 @@ export function alerts(status, samples, queues = []) {
   raise('warning', 'QueueBehind', late.length > 0 && `Jobs are late by up to ${span(Math.max(...late.map((queue) => queue.oldest_ms)))} in ${named(late)}.`);
   raise('warning', 'QueueDeadJobs', dead.length > 0 && `There are dead jobs in ${named(dead)}.`);
   const newest = Math.max(...nodes.map((node) => node.committed_index ?? 0));
-  for (const { name, state, last_index: last = newest } of nodes) {
+  for (const { name, state, last_index: last = newest, clock_offset_ms: offset } of nodes) {
     // The last figures of a member that is away may no longer hold.
     if (!state) continue;
     raise('critical', 'StateDiverged', state === 'quarantined' && `The state of ${name} differs from the majority's state.`);
     raise('warning', 'FollowerBehind', newest - last > 1000 && `${name} is ${count(newest - last)} entries behind the leader.`);
+    const offMs = Math.abs(offset ?? 0);
+    raise('warning', 'ClockDiffers', offMs >= CLOCK_OFFSET_MS_MAX && `The clock of ${name} differs from the common time by ${span(offMs)}.`);
     const { now, recent: [before] = [], points, restarts = [] } = samples.nodes.get(name) ?? {};
     if (!now || !before || !points) continue;
     const rose = (/** @type {string} */ metric) => now[metric] - (before[metric] ?? 0);

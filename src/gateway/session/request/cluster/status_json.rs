@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use quorate_replication::{ClusterStatus, NodeState, NodeStatus};
-use quorate_runtime::clock::Clock;
 
 /// One object on one line; fields and their order are relied upon by other tools.
 #[must_use]
@@ -47,7 +46,7 @@ fn status_value(status: &ClusterStatus) -> Value {
         "nodes": nodes,
         "backup": status.backup.map(|backup| json!({
             "entry": backup.entry,
-            "age_ms": Clock::system().wall_ms().saturating_sub(backup.reported_ms),
+            "age_ms": status.wall_ms.saturating_sub(backup.reported_ms),
             "stopped": backup.is_stopped,
             "snapshot": backup.snapshot,
             "wanted_snapshot": backup.wanted_snapshot,
@@ -87,6 +86,7 @@ fn node_json(node: &NodeStatus) -> Value {
         "logins_waiting": backlog.map(|backlog| backlog.logins_waiting),
         "oldest_login_ms": backlog.map(|backlog| backlog.oldest_login_ms),
         "retained_ms": report.and_then(|report| report.retained_ms),
+        "clock_offset_ms": report.and_then(|report| report.clock_offset_ms),
         "transfer": report.and_then(|report| report.transfer).map(|transfer| json!({
             "received_bytes": transfer.received_bytes,
             "file_bytes": transfer.file_bytes,
@@ -123,6 +123,7 @@ mod tests {
                 ..Backlog::default()
             }),
             retained_ms: Some(7),
+            clock_offset_ms: Some(-8),
         };
         let node = |name: &str, report| NodeStatus {
             name: NodeName::parse(name).unwrap(),
@@ -149,6 +150,7 @@ mod tests {
             feature_level: FeatureLevel(8),
             state_bytes: 300,
             backup: None,
+            wall_ms: 0,
             state_limit_bytes: Some(4_000),
             missing_links: vec![(NodeName::parse("n1").unwrap(), NodeName::parse("n2").unwrap())],
             waiting_for: Some("a leader".to_owned()),
@@ -175,6 +177,7 @@ mod tests {
         assert_eq!(value["nodes"][0]["web"], "http://127.0.0.1:7403");
         assert_eq!(value["nodes"][0]["state_hash"], "00000000000000ff");
         assert_eq!(value["nodes"][0]["transfer"], json!({ "received_bytes": 5, "file_bytes": 9 }));
+        assert_eq!(value["nodes"][0]["clock_offset_ms"], -8);
         assert_eq!(value["nodes"][1]["state"], Value::Null);
         assert_eq!(value["nodes"][1]["name"], "n2");
     }
