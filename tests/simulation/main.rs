@@ -37,6 +37,7 @@
     reason = "a test that cannot continue fails"
 )]
 
+mod clocks;
 mod dice;
 mod distances;
 mod history;

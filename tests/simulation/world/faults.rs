@@ -15,6 +15,7 @@
 //! | failed flush | a flush of a node fails | the node has exited and is started again |
 //! | full stop | every node crashes, or stops; they come back in any order, perhaps not all at first | all are back |
 //! | clients away | some clients reach no node for 5 to 25 s | they do |
+//! | wrong clock | the wall clock of one machine, the same in the whole run, jumps by seconds or a year | the run ends |
 //!
 //! Faults that need a certain order or moment are in [`sequences`](super::sequences), those of members in
 //! [`membership`](super::membership).
@@ -36,6 +37,11 @@ pub(super) const TICK: Duration = Duration::from_millis(50);
 const LAST_WRITE: Duration = Duration::from_millis(300);
 /// The disk fails in one of this many next operations.
 const LAST_OPERATIONS: u64 = 30;
+/// The name of the fault that the oracle of time looks for.
+pub(crate) const WRONG_CLOCK: &str = "wrong clock";
+/// Errors of a wrong clock, in seconds. One that is behind is so by more than any outage: after a full stop, two voters could not
+/// tell otherwise which of them is right.
+const CLOCK_ERRORS: [i64; 6] = [-365 * 86_400, -3_600, 3, 60, 7 * 86_400, 365 * 86_400];
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +62,7 @@ pub(crate) enum Kind {
     FailedFlush,
     FullStop,
     ClientsAway,
+    WrongClock,
     LeftBehind,
     Unrest,
     LostQuorum,
@@ -67,7 +74,7 @@ pub(crate) enum Kind {
 }
 
 /// How often each kind begins, per simulated minute.
-const TABLE: [(Kind, u64); 24] = [
+const TABLE: [(Kind, u64); 25] = [
     (Kind::Crash, 8),
     (Kind::CrashInWrite, 6),
     (Kind::Kill, 4),
@@ -84,6 +91,7 @@ const TABLE: [(Kind, u64); 24] = [
     (Kind::FailedFlush, 3),
     (Kind::FullStop, 2),
     (Kind::ClientsAway, 3),
+    (Kind::WrongClock, 12),
     (Kind::LeftBehind, 2),
     (Kind::Unrest, 3),
     (Kind::LostQuorum, 3),
@@ -113,6 +121,7 @@ impl Kind {
             Self::FailedFlush => "failed flush",
             Self::FullStop => "full stop",
             Self::ClientsAway => "clients away",
+            Self::WrongClock => WRONG_CLOCK,
             Self::LeftBehind => "left behind",
             Self::Unrest => "unrest",
             Self::LostQuorum => "lost quorum",
@@ -464,6 +473,10 @@ impl World {
             Kind::DamagedTail => {
                 self.damage(place);
                 self.start_soon(place);
+            }
+            Kind::WrongClock => {
+                let seconds = CLOCK_ERRORS[self.random.below(CLOCK_ERRORS.len() as u64) as usize];
+                self.machines[place].set_clock_error(seconds * 1_000);
             }
             Kind::Successors => self.successors().await,
             Kind::OlderState => self.put_back_older_state(place).await,

@@ -67,6 +67,10 @@ pub(crate) struct Machine {
     pub(crate) configure: fn(&mut ClusterSettings),
     /// With one, it knows the other nodes by their host names.
     pub(crate) names: Option<NameServer>,
+    /// The clock of its newest start.
+    pub(crate) clock: Clock,
+    /// How far its wall clock is ahead, also after the next start.
+    pub(crate) clock_error_ms: i64,
     /// Speed of its clock, in hundredths: its timeouts are longer or shorter.
     speed: u32,
     power: Option<Powered>,
@@ -282,6 +286,8 @@ impl Machine {
             is_rotten: false,
             configure: |_| {},
             names: None,
+            clock: Clock::starting_at(0),
+            clock_error_ms: 0,
             speed,
             power: None,
         }
@@ -359,11 +365,20 @@ impl Machine {
         })
     }
 
+    /// Makes its wall clock jump, so that it is ahead by this much.
+    pub(crate) fn set_clock_error(&mut self, error_ms: i64) {
+        self.clock_error_ms = error_ms;
+        self.clock.set_machine_error(error_ms);
+    }
+
     /// Powers the machine on: the node starts.
     pub(crate) fn start(&mut self, plan: Plan, recorder: &Recorder) {
         assert!(!self.is_on(), "{} is on", self.node);
         self.disk_failed = false;
         self.life += 1;
+        let clock = if plan.wall_jumps { self.wrong_clock(plan.clock) } else { plan.clock };
+        self.clock = clock.for_node();
+        self.clock.set_machine_error(self.clock_error_ms);
         let host = Host::new(self.node.to_string(), address_of(self.node));
         host.set_step_time(plan.pace.flush.0, plan.pace.flush.1);
         self.names.iter().for_each(|names| names.serve(&host));
@@ -537,7 +552,7 @@ impl Machine {
                 Some(local) => Arc::new(Mounted { root, local }),
                 None => Arc::new(root),
             },
-            clock: if plan.wall_jumps { self.wrong_clock(plan.clock) } else { plan.clock },
+            clock: self.clock,
             network: Network::Simulated(Box::new(node)),
             index: IndexLocation::Memory(self.index.clone()),
         }

@@ -23,8 +23,8 @@ use tokio::runtime::{Builder, RngSeed};
 use tokio::time::Instant;
 
 pub(crate) use disks::Disks;
-pub(crate) use faults::Faults;
 use faults::client_address;
+pub(crate) use faults::{Faults, WRONG_CLOCK};
 pub(crate) use machine::{
     ADMIN_PASSWORD, Machine, Plan, Seeds, address_of, authority, client_address_of,
 };

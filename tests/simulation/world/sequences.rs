@@ -52,6 +52,10 @@ impl World {
         let are_sound = || !self.plan.local_branch && !is_small && are_sound();
         match kind {
             Kind::FullDisk => !is_small,
+            Kind::WrongClock => {
+                let wrong = self.machines.iter().position(|machine| machine.clock_error_ms != 0);
+                self.plan.founders > 1 && wrong.is_none_or(|wrong| wrong == place)
+            }
             Kind::LeftBehind => {
                 self.plan.small_retention && self.machines[place].running().is_some()
             }

@@ -1,19 +1,22 @@
 //! Log time is the time during which the cluster served its clients: it never decreases, it runs no
 //! faster than wall time outside of outages, it advances while there are no faults, and a session
-//! whose timeout has passed by it does end.
+//! whose timeout has passed by it does end. Wall time is the true time, although one clock may be wrong.
 
 use std::collections::BTreeMap;
 
 use quorate::domain::command::entry::Payload;
 
-use crate::history::{Body, Happening, History, Node};
+use crate::history::{Body, Happening, History, Incident, Node};
 use crate::oracles::Violation;
 use crate::replay::Replay;
+use crate::world::WRONG_CLOCK;
 
 const NAME: &str = "log time";
 /// What log time may gain on wall time over a whole run: stamps are taken slightly before entries
 /// are ordered, and the clocks of nodes run at different speeds.
 const GAIN_MS: u64 = 1_000;
+/// What the stamps of a node with a wrong clock may lack: it knows the common time only to a round trip on poor links.
+const COMMON_TIME_MS: u64 = 1_500;
 /// The part of an outage that counts: a leader notices it at the end of its lease.
 const LEASE_MS: u64 = 500;
 /// How long a session may exist past its timeout: leaders change, and the next one checks first.
@@ -34,7 +37,12 @@ pub(crate) fn check(history: &History, replay: &Replay) -> Result<(), Violation>
     let outages = outages(history);
     never_falls(&stamps)?;
     if let Some(wall_ms) = history.wall_ms {
-        follows_the_wall(wall_ms, &stamps, &outages)?;
+        let is_wrong_clock =
+            |it: &Incident| matches!(it.what, Happening::Fault { kind: WRONG_CLOCK, .. });
+        let error_ms =
+            if history.incidents.iter().any(is_wrong_clock) { COMMON_TIME_MS } else { 0 };
+        wall_never_falls(&stamps, error_ms)?;
+        follows_the_wall(wall_ms, &stamps, &outages, GAIN_MS + error_ms)?;
         advances(history, wall_ms, &stamps)?;
     }
     sessions_end(&stamps, replay)
@@ -54,6 +62,15 @@ fn never_falls(stamps: &[Stamp]) -> Result<(), Violation> {
     let falls = stamps.windows(2).find(|pair| pair[1].log_ms < pair[0].log_ms);
     falls.map_or(Ok(()), |pair| {
         let text = format!("it falls from {:?} to {:?}", pair[0], pair[1]);
+        Err(Violation::new(NAME, text))
+    })
+}
+
+/// The stamps of a wrong clock fall when it begins or ceases to decide.
+fn wall_never_falls(stamps: &[Stamp], error_ms: u64) -> Result<(), Violation> {
+    let falls = stamps.windows(2).find(|pair| pair[1].wall_ms + error_ms < pair[0].wall_ms);
+    falls.map_or(Ok(()), |pair| {
+        let text = format!("a wrong clock has stamped {:?} or {:?}", pair[0], pair[1]);
         Err(Violation::new(NAME, text))
     })
 }
@@ -88,6 +105,7 @@ fn follows_the_wall(
     wall_ms: u64,
     stamps: &[Stamp],
     outages: &[(u64, u64)],
+    gain_ms: u64,
 ) -> Result<(), Violation> {
     let Some(first) = stamps.first() else { return Ok(()) };
     // The part of the wall time since the first entry that counts.
@@ -102,7 +120,7 @@ fn follows_the_wall(
     let ahead = |stamp: &Stamp| i128::from(stamp.log_ms) - i128::from(counted(stamp));
     let mut least = first;
     for stamp in stamps {
-        if ahead(stamp) > ahead(least) + i128::from(GAIN_MS) {
+        if ahead(stamp) > ahead(least) + i128::from(gain_ms) {
             let text = format!(
                 "from {least:?} to {stamp:?} it gains {} ms on the wall, without the outages {outages:?}",
                 ahead(stamp) - ahead(least)
@@ -146,7 +164,7 @@ fn sessions_end(stamps: &[Stamp], replay: &Replay) -> Result<(), Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Incident, LogView, Time};
+    use crate::history::{LogView, Time};
     use crate::model::Model;
 
     /// The finding when the stamps of each entry are changed like this.
@@ -173,6 +191,15 @@ mod tests {
             |_| {},
         );
         assert!(text.contains("falls"), "{text}");
+    }
+
+    #[test]
+    fn a_leader_with_a_wrong_clock() {
+        let ahead = |entry: u64, payload: &mut Payload| {
+            payload.wall_time_ms += if (40..50).contains(&entry) { 3_000 } else { 0 };
+        };
+        let text = refused(ahead, |_| {});
+        assert!(text.contains("wrong clock"), "{text}");
     }
 
     #[test]
