@@ -161,7 +161,7 @@ events! {
     /// Quarantined files are using a large amount of disk space.
     #[remedy = "Check the disk, and move the quarantined files elsewhere. The node never reads or deletes them. They \
         are in these subdirectories of the data directory: `log/quarantine`, `snapshots/quarantine`, \
-        `former-member-N`, `committed.FIRST-LAST.HISTORY` and `index.damaged-N`."]
+        `former-member-N` and `committed.FIRST-LAST.HISTORY`."]
     QUARANTINE_LARGE = "Q-117";
     /// A flush has been stalled for several seconds. The node is not ready until it completes.
     #[remedy = "Check the disk or volume, because it is not responding. The metric \
