@@ -37,7 +37,6 @@
     reason = "a test that cannot continue fails"
 )]
 
-mod clocks;
 mod dice;
 mod distances;
 mod history;
