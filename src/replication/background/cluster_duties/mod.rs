@@ -2,6 +2,7 @@
 //! `sessions`, `removals`, `spent_topics`, `queues` and `views`. All members together change the `switches`.
 
 mod capacity;
+mod hold;
 mod level;
 mod members;
 mod queues;
@@ -12,18 +13,17 @@ mod spent_topics;
 mod start;
 mod switches;
 mod views;
-mod will_hold;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+use self::hold::Hold;
 pub(crate) use self::level::awaited_level;
 use self::members::Silences;
 use self::switches::AwaitedChange;
 pub(crate) use self::switches::change_waits_for;
-use self::will_hold::WillHold;
 use crate::cluster::Roster;
 use crate::core::Core;
 use crate::directory::marker::Marker;
@@ -121,13 +121,13 @@ impl ClusterDuties {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut leading_since, mut silences) = (None, Silences::default());
         let (mut silent, mut growth) = (Vec::new(), LogGrowth::default());
-        let mut will_hold = WillHold::default();
+        let mut hold = Hold::default();
         loop {
             tick.tick().await;
             if !self.core.is_leader() || !self.core.quorum.is_quorate() {
                 (leading_since, silences, silent) = (None, Silences::default(), Vec::new());
                 growth = LogGrowth::default();
-                will_hold = WillHold::default();
+                hold = Hold::default();
                 continue;
             }
             let since = *leading_since.get_or_insert_with(|| self.clock.now());
@@ -135,10 +135,10 @@ impl ClusterDuties {
                 self.detach_lost_nodes(&mut silent).await;
             }
             let Some(now_ms) = self.core.log_time.now_ms() else { continue };
-            self.update_hold(&mut will_hold, &silent, now_ms).await;
-            self.expire_sessions(&will_hold, now_ms).await;
+            self.update_hold(&mut hold, &silent, now_ms).await;
+            self.expire_sessions(&hold, now_ms).await;
             self.expire_credentials().await;
-            self.publish_wills(&will_hold, now_ms).await;
+            self.publish_wills(&hold, now_ms).await;
             self.remove_dead_member(&mut silences).await;
             self.core.align_members(&mut growth).await;
         }

@@ -1,8 +1,9 @@
 //! Deadlines of sessions: wills, credentials and reconnect timeouts.
 
 use futures::StreamExt as _;
+use tokio::task::coop::consume_budget;
 
-use super::will_hold::WillHold;
+use super::hold::Hold;
 use super::{ClusterDuties, PATIENCE, PROPOSED_AT_ONCE};
 use quorate_domain::command::{CloseSession, Command, ExpireSessions, PublishWill};
 use quorate_domain::effect::CloseReason;
@@ -10,22 +11,35 @@ use quorate_domain::id::SessionId;
 use quorate_domain::limits::PAGE_ITEMS_MAX;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::session::record::Session;
-use quorate_domain::session::wills::Will;
 use quorate_runtime::telemetry::metrics;
+
+/// The sessions that expire at one check, so that the end of a whole fleet does not delay the leader's other duties.
+const EXPIRED_MAX: usize = 8 * PAGE_ITEMS_MAX;
+
+/// The first `most` of the items that are there. Other tasks run meanwhile, because many may be missing.
+async fn first_of<T>(most: usize, items: impl Iterator<Item = Option<T>>) -> Vec<T> {
+    let mut found = Vec::new();
+    for item in items {
+        found.extend(item);
+        if found.len() == most {
+            break;
+        }
+        consume_budget().await;
+    }
+    found
+}
 
 impl ClusterDuties {
     /// Publishes wills that are due, a page at each check.
-    pub(super) async fn publish_wills(&self, hold: &WillHold, now_ms: u64) {
+    pub(super) async fn publish_wills(&self, hold: &Hold, now_ms: u64) {
         let wills: Vec<_> = {
             let machine = self.core.log_state.state.view();
-            let is_held = |session, will: &Will| {
-                let lost_ms = machine.session(session).and_then(Session::detached_at_ms);
-                will.delay_ms > 0
-                    && lost_ms.is_some_and(|it| hold.applies(session, it, will.delay_ms, now_ms))
-            };
-            let due = machine.sessions().wills().due(now_ms);
-            let due = due.filter(|(session, will)| !is_held(*session, will)).take(PAGE_ITEMS_MAX);
-            due.map(|(session, will)| PublishWill { session, will: will.clone() }).collect()
+            let due = machine.sessions().wills().due(now_ms).take(hold.looks_max(now_ms));
+            let due = due.map(|(session, will)| {
+                let is_held = hold.keeps_will(&machine, session, will.delay_ms, now_ms);
+                (!is_held).then(|| PublishWill { session, will: will.clone() })
+            });
+            first_of(PAGE_ITEMS_MAX, due).await
         };
         let publish = |will| async move {
             // What was not applied is proposed again at the next check.
@@ -59,16 +73,27 @@ impl ClusterDuties {
 
     /// Ends detached sessions whose reconnect timeout has run out, a page at a time. Then removes ended sessions from the
     /// groups that still list them.
-    pub(super) async fn expire_sessions(&self, hold: &WillHold, now_ms: u64) {
+    pub(super) async fn expire_sessions(&self, hold: &Hold, now_ms: u64) {
+        let mut left = {
+            let machine = self.core.log_state.state.view();
+            let expired = machine.sessions().expired(now_ms).take(hold.looks_max(now_ms));
+            let expired =
+                expired.map(|it| (!hold.keeps_session(&machine, it, now_ms)).then(|| it.id()));
+            first_of(EXPIRED_MAX, expired).await
+        };
         loop {
             let (sessions, has_ended_members) = {
                 let machine = self.core.log_state.state.view();
-                let expired = machine
-                    .sessions()
-                    .expired(now_ms)
-                    .filter(|it| !hold.keeps_session(&machine, it, now_ms));
-                let expired: Vec<_> = expired.map(Session::id).take(PAGE_ITEMS_MAX).collect();
-                (expired, machine.sessions().has_ended_members())
+                // A command ends only as many sessions as its work allows.
+                let is_expired = |id| {
+                    machine
+                        .session(id)
+                        .and_then(Session::expires_at_ms)
+                        .is_some_and(|it| it <= now_ms)
+                };
+                left.retain(|id| is_expired(*id));
+                let page: Vec<_> = left.iter().copied().take(PAGE_ITEMS_MAX).collect();
+                (page, machine.sessions().has_ended_members())
             };
             if sessions.is_empty() && !has_ended_members {
                 return;

@@ -1,6 +1,7 @@
 //! Sessions that others control, what they hold, and what follows their end.
 
 mod control;
+mod crowd;
 mod ended;
 mod locks;
 mod selections;
