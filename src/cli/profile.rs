@@ -80,9 +80,9 @@ impl ProfileArguments {
     fn read(&self) -> anyhow::Result<ClientConfig> {
         let config = ClientConfig::from_profile(&self.profile)?;
         // The same patience for an outage that began before the program started.
-        let reconnect = self.patience();
+        let (connect, reconnect) = (self.patience(), self.reconnect_timeout);
         let request = REQUEST_TIMEOUT;
-        let patience = Patience { connect: reconnect, reconnect, request, ..Patience::default() };
+        let patience = Patience { connect, reconnect, request, ..Patience::default() };
         // A command reports the end of its session, and so of its locks and its position, by its exit code.
         Ok(config.patience(patience).renew_session(false))
     }

@@ -258,8 +258,6 @@ async fn accept(
     if took_over {
         metrics::mqtt_taken_over();
     }
-    // A new session has none if too many wait for their clients.
-    let timeout_ms = resumed_at.map_or(opened.welcome.limits.reconnect_timeout_ms, |_| timeout_ms);
     Ok(Accepted {
         format,
         connect,

@@ -6,13 +6,9 @@ use bytes::BytesMut;
 use futures::future::join_all;
 use quorate::client::{Allowance, ClientConfig, ConnectFailed, RequestError, ScriptOptions, Value};
 use quorate::config::settings::LimitSettings;
-use quorate::domain::command::{
-    CloseSession, Command, DetachSession, NodeStarted, OpenSession, SetAnonymous,
-};
+use quorate::domain::command::{CloseSession, Command, DetachSession, OpenSession, SetAnonymous};
 use quorate::domain::effect::CloseReason;
 use quorate::domain::id::{NodeId, Position, SessionId};
-use quorate::domain::limits::PRINCIPAL_DETACHED_SESSIONS_MAX;
-use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::outcome::Outcome;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::gateway::GatewayLimits;
@@ -23,6 +19,7 @@ use quorate::protocol::read::{Answer, Fetch, Level, NewPassword, Query, Read};
 use quorate::protocol::record::Target;
 use quorate::protocol::server_message::Acknowledgement;
 use quorate::protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION, kind};
+use quorate::replica::Retention;
 
 use crate::harness::{Counter, Node, PATIENCE, path, resume_of, soon};
 use crate::hostile::{Raw, command};
@@ -245,47 +242,32 @@ async fn the_limits_of_a_session_are_those_of_the_settings() {
     writer.close().await;
 }
 
-/// As after the loss of nodes that served many clients of one principal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_client_gets_in_while_as_many_sessions_wait_as_may() {
-    let node = Node::start().await;
-    let lost = NodeId(77);
-    let open = |session| {
-        Command::OpenSession(OpenSession {
+async fn a_full_cluster_refuses_a_lasting_session_and_names_the_limit() {
+    let retention = Retention { state_bytes: Some(1 << 20), ..Retention::default() };
+    let node =
+        Node::start_in(tempfile::tempdir().unwrap(), GatewayLimits::default(), retention).await;
+    let is_opened = async |session| {
+        let open = Command::OpenSession(OpenSession {
             principal: "admin".to_owned(),
             reconnect_timeout_ms: 600_000,
-            ..OpenSession::plain(SessionId(session), lost, 1)
-        })
-    };
-    let sessions: Vec<u64> = (1..=PRINCIPAL_DETACHED_SESSIONS_MAX as u64).collect();
-    for some in sessions.chunks(4_096) {
-        let opened = some.iter().map(async |session| {
-            soon(node.replication.propose(&open(*session), PATIENCE)).await.unwrap().0
+            ..OpenSession::plain(SessionId(session), NodeId(77), 1)
         });
-        let opened = join_all(opened).await;
-        assert!(opened.iter().all(|outcome| *outcome == Outcome::Session { epoch: 1 }));
-    }
-    let gone = Command::NodeStarted(NodeStarted {
-        node: lost,
-        incarnation: 2,
-        feature_level: FeatureLevel::OLDEST,
-    });
-    let more = Outcome::Sessions { count: 1_000, more: true };
-    while soon(node.replication.propose(&gone, PATIENCE)).await.unwrap().0 == more {}
-    let mut raw = Raw::connect(&node).await;
-    assert_eq!(raw.welcome(&node.hello()).await.limits.reconnect_timeout_ms, 0);
-    let client = node.client().await;
-    soon(client.select("", ">a")).await.unwrap();
-    // The others wait on, and each that ends makes room for another.
-    let reason = CloseReason::ByController;
-    for session in [1, 2] {
-        let close = Command::CloseSession(CloseSession { session: SessionId(session), reason });
-        let closed = soon(node.replication.propose(&close, PATIENCE)).await.unwrap().0;
-        assert_eq!(closed, Outcome::Done);
+        !soon(node.replication.propose(&open, PATIENCE)).await.unwrap().0.is_rejected()
+    };
+    assert!(join_all((1..=4_096).map(is_opened)).await.contains(&false));
+    let refused = Raw::connect(&node).await.refused(&node.hello()).await;
+    assert_eq!(refused.code, ErrorCode::TooManySessions);
+    assert!(refused.text.contains("the limit session_bytes"), "{}", refused.text);
+    let brief = Hello { reconnect_timeout_ms: Some(0), ..node.hello() };
+    assert_eq!(Raw::connect(&node).await.welcome(&brief).await.limits.reconnect_timeout_ms, 0);
+    for session in (1..=10).map(SessionId) {
+        let close =
+            Command::CloseSession(CloseSession { session, reason: CloseReason::ByController });
+        soon(node.replication.propose(&close, PATIENCE)).await.unwrap();
     }
     let mut raw = Raw::connect(&node).await;
     assert_eq!(raw.welcome(&node.hello()).await.limits.reconnect_timeout_ms, 60_000);
-    client.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

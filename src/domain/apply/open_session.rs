@@ -284,8 +284,8 @@ mod tests {
         let detached = |detached| Usage { detached, ..any };
         let bytes = |count| Usage { bytes: count * each + each / 2, ..any };
         for (bounds, detaches) in [
-            (Bounds { principal: detached(2), all: detached(3) }, true),
-            (Bounds { principal: bytes(2), all: bytes(3) }, false),
+            (Bounds { principal: detached(2), all: detached(3), are_lifted: false }, true),
+            (Bounds { principal: bytes(2), all: bytes(3), are_lifted: false }, false),
         ] {
             let (mut sessions, mut events) = (SessionTable::bounded(bounds), Vec::new());
             let mut topics = TopicTree::default();
@@ -401,14 +401,14 @@ mod tests {
         };
         let refused = (0..1_000).find_map(|at| select(1, at).err());
         assert!(
-            matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit.row().name.ends_with("session_bytes"))
+            matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit == limits::Limit::FixedSessions)
         );
         for at in 0..10 {
             assert!(select(1_000, at).unwrap().is_some());
         }
         let refused = (10..1_000).find_map(|at| select(1_000, at).err());
         assert!(
-            matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit.row().name.ends_with("session_bytes")),
+            matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit == limits::Limit::FixedSessions),
             "it is small no more"
         );
     }
@@ -431,7 +431,7 @@ mod tests {
             };
             let refused = (0..1_000).find_map(|at| select(true, &format!(">{at}")).err());
             assert!(
-                matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit.row().name.ends_with("session_bytes"))
+                matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit == limits::Limit::FixedSessions)
             );
             assert!(select(false, "?.*//").unwrap().is_some(), "what only shrinks is taken");
             assert!(select(true, ">a").unwrap().is_some());

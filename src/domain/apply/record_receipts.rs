@@ -12,7 +12,6 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::{Index, Position, SessionId};
-use crate::limits::{PRINCIPAL_SESSIONS_BYTES_MAX, SESSIONS_BYTES_MAX};
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::messaging::copies::{RetainedCopies, RetainedCopy};
@@ -112,8 +111,6 @@ impl RecordReceipts {
 
 fn has_room_for(copies: &RetainedCopies, sessions: &SessionTable, session: SessionId) -> bool {
     let former = sessions.messaging(session).and_then(|it| it.receipts().copies.as_deref());
-    let own = sessions.usage_of(sessions.principal(session));
-    copies.bytes() <= former.map_or(0, RetainedCopies::bytes)
-        || own.bytes < PRINCIPAL_SESSIONS_BYTES_MAX / 2
-            && sessions.usage().bytes < SESSIONS_BYTES_MAX / 2
+    let growth = copies.bytes().saturating_sub(former.map_or(0, RetainedCopies::bytes));
+    growth == 0 || sessions.get(session).is_some_and(|it| sessions.has_room_for_copies(it, growth))
 }

@@ -148,6 +148,8 @@ pub struct Rules {
     pub new_password_ends_console_logins: bool,
     /// An event that is over a minute ahead of the clock does not bind later events. Earlier that takes more than a day.
     pub series_ignore_near_future: bool,
+    /// Only the state limit bounds the sessions. Earlier their bytes and the number of detached ones have fixed limits too.
+    pub sessions_follow_memory: bool,
     /// All safeguards apply. Earlier only those do that the rules enable.
     pub safeguards_always_apply: bool,
     /// Sessions end with their token, and with the backend that gave their ticket. Earlier they stay open.
@@ -259,6 +261,7 @@ impl Rules {
 
             new_password_ends_console_logins: level >= FeatureLevel::SAFE_DEFAULTS.0,
             series_ignore_near_future: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            sessions_follow_memory: level >= FeatureLevel::SAFE_DEFAULTS.0,
             safeguards_always_apply: level >= FeatureLevel::SAFE_DEFAULTS.0,
             withdrawals_end_sessions: level >= FeatureLevel::SAFE_DEFAULTS.0,
             authors_have_present_roles: level >= FeatureLevel::SAFE_DEFAULTS.0,

@@ -230,6 +230,7 @@ impl Machine {
             return Ok(());
         }
         let mut trial = self.clone();
+        trial.sessions.set_follows_memory(self.configuration.rules().sessions_follow_memory);
         trial.sessions.set_will(session, Some(will))?;
         let fits = |limit| trial.fits(self, limit, Claim::Upkeep(session), &[]);
         self.configuration.state_limit().is_none_or(fits).then_some(()).ok_or(Rejection::StateLimit)

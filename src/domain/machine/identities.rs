@@ -2,11 +2,11 @@
 
 use super::Machine;
 use super::budget::is_upkeep;
-use crate::command::{Command, SetOrAdd};
+use crate::command::{Command, RecordReceipts, SetOrAdd};
 use crate::context::Context;
 use crate::id::SessionId;
 use crate::legacy::fixed_shares;
-use crate::limits::ClientClass;
+use crate::limits::{ClientClass, FairShare};
 use crate::session::table::Allowance;
 
 impl Machine {
@@ -39,6 +39,13 @@ impl Machine {
         let room_bytes = context.state_limit.map_or(u64::MAX, |limit| {
             limit.topics_bytes().saturating_sub(self.topics_bytes()).max(limit.reserve_bytes())
         });
+        // A fleet with one principal can take all but a 64th of the state limit, which serves the other backends and the administrators.
+        let service_pool = context.state_limit.map_or(FairShare::new(u64::MAX, 0), |limit| {
+            let capacity =
+                limit.bytes.saturating_sub(self.topics_bytes()).max(limit.reserve_bytes());
+            let reserve = limit.reserve_bytes() / 4;
+            FairShare::new(capacity - reserve, reserve)
+        });
         let new_roles: Vec<String>;
         let (principal, roles) = match command {
             Command::Reauthenticate(login)
@@ -48,12 +55,16 @@ impl Machine {
                 (login.principal.as_str(), new_roles.as_slice())
             }
             Command::OpenSession(open) => (open.principal.as_str(), open.roles.as_slice()),
+            Command::RecordReceipts(RecordReceipts(receipts))
+                if receipts.copies.is_none() || !context.rules.sessions_follow_memory =>
+            {
+                return None;
+            }
             // The frequent commands take nothing, and a controller's limits do not apply to the sessions that it changes.
             Command::Update(_)
             | Command::SetByPath(_)
             | Command::SetOrAdd(SetOrAdd { specification: None, .. })
             | Command::PublishMessage(_)
-            | Command::RecordReceipts(_)
             | Command::ControlSessions(_) => return None,
             _ => {
                 self.sessions.get(context.origin.session).map(|it| (it.principal(), it.roles()))?
@@ -67,6 +78,7 @@ impl Machine {
             sessions_max: entitlement.limits.sessions.unwrap_or(u64::MAX),
             bytes_max: entitlement.limits.bytes.unwrap_or(u64::MAX),
             room_bytes,
+            service_pool,
             is_upkeep: is_upkeep(command),
         })
     }

@@ -145,30 +145,14 @@ pub const PRINCIPAL_BYTES_MAX: usize = 256;
 pub const SECRETS_GIVEN_MAX: usize = 8;
 /// Sessions that have ended unused and are remembered, so that a late copy of their opening is refused.
 pub const UNUSED_SESSIONS_MAX: usize = 4_096;
-/// Detached sessions of the cluster. At the limit, only sessions that end with their connections
-/// can be opened; detached ones can still be resumed.
-pub const DETACHED_SESSIONS_MAX: usize = 131_072;
-/// Detached sessions of one principal; all anonymous sessions share one limit.
-pub const PRINCIPAL_DETACHED_SESSIONS_MAX: usize = 32_768;
-/// Estimated bytes of the answers that the cluster's detached sessions keep, without details. At
-/// the limit the same holds.
-pub const DETACHED_ANSWERS_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// The same for one principal.
-pub const PRINCIPAL_DETACHED_ANSWERS_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Estimated memory of the selections and listeners of one session, in bytes.
 pub const SESSION_INTERESTS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Comparisons between members of selectors during one change of selections: this many to find out
 /// whether the new entry is redundant, and this many to drop entries that it covers. An entry whose
 /// comparison would exceed the budget is kept, even if it is covered.
 pub const SELECTION_CHECKS_MAX: usize = 4_096;
-/// Estimated memory of the cluster's sessions without those answers, in bytes. Above seven eighths
-/// of it, only small sessions that end with their connections can be opened or select more, so that
-/// clients can still connect.
-pub const SESSIONS_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Estimated memory of such a small session with its selections, in bytes.
+/// Estimated memory of a small session with its selections, in bytes. A full cluster admits it if it ends with its connection.
 pub const SMALL_SESSION_BYTES_MAX: usize = 16 * 1024;
-/// Estimated memory of the sessions of one principal, in bytes.
-pub const PRINCIPAL_SESSIONS_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Estimated memory of the sessions of one external identity, while all sessions take more than half of their limit. The
 /// answers of its detached sessions have a separate share of the same size.
 pub const IDENTITY_SESSIONS_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -38,6 +38,8 @@ pub enum Source {
     Memory,
     /// The limit of the process's open files.
     Files,
+    /// A constant that applies only below the newest feature level.
+    Level,
 }
 
 /// The description of a limit.
@@ -165,10 +167,6 @@ limits! {
         "sessions", "close a session";
     RoleSessionBytes = "role_session_bytes", Principal, Rule,
         "bytes of sessions", "close a session or unsubscribe";
-    PrincipalSessionBytes = "principal_session_bytes", Principal, Fixed(super::PRINCIPAL_SESSIONS_BYTES_MAX),
-        "bytes of sessions", "close unused sessions, or use several principals";
-    PrincipalDetachedSessions = "principal_detached_sessions", Principal, Fixed(super::PRINCIPAL_DETACHED_SESSIONS_MAX),
-        "disconnected sessions", "use a shorter reconnect timeout";
     MqttTopics = "mqtt_topics", Principal, Setting("mqtt.topics_max"),
         "topics that MQTT messages have added", "remove some topics";
     MqttLeadingWildcards = "mqtt_leading_wildcards", Principal, Setting("mqtt.leading_wildcards_max"),
@@ -201,14 +199,10 @@ limits! {
         "subscriptions that wait for a missing-topic handler", "subscribe again later";
     UnansweredCommands = "unanswered_commands", NodePool, Setting("limits.permits"),
         "unanswered commands", "send the commands again, as the client libraries do";
-    ClusterSessionBytes = "cluster_session_bytes", Cluster, Fixed(super::SESSIONS_BYTES_MAX),
-        "bytes of sessions", "close unused sessions or unsubscribe";
     SessionBytes = "session_bytes", ClusterPool, Memory,
-        "bytes of sessions", "close unused sessions or unsubscribe";
-    DetachedSessions = "detached_sessions", ClusterPool, Fixed(super::DETACHED_SESSIONS_MAX),
-        "disconnected sessions", "use a shorter reconnect timeout";
-    DetachedAnswerBytes = "detached_answer_bytes", ClusterPool, Fixed(super::DETACHED_ANSWERS_BYTES_MAX),
-        "bytes of answers for disconnected sessions", "use a shorter reconnect timeout";
+        "bytes of sessions", "close unused sessions, or connect with a reconnect timeout (in MQTT, a session expiry) of 0";
+    FixedSessions = "fixed_sessions", Cluster, Level,
+        "disconnected sessions, or bytes of sessions,", "close unused sessions";
     ClusterSharedSubscriptions = "cluster_shared_subscriptions", ClusterPool, FourTimes("mqtt.shared_subscriptions_max"),
         "shared subscriptions", "close unused sessions";
     ClusterSharedOverlap = "cluster_shared_overlap", ClusterPool, FourTimes("mqtt.shared_overlap_max"),
@@ -306,7 +300,8 @@ impl fmt::Display for Exceeded {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Row { name, scope, source, counts, remedy } = self.limit.row();
         let value = self.value;
-        write!(to, "the limit {name} allows {value} {counts} per {scope}")?;
+        let at_least = if value == u32::MAX { "at least " } else { "" };
+        write!(to, "the limit {name} allows {at_least}{value} {counts} per {scope}")?;
         if matches!(scope, Scope::NodePool | Scope::ClusterPool) {
             to.write_str(", and the remainder is reserved for other clients")?;
         }
@@ -318,6 +313,7 @@ impl fmt::Display for Exceeded {
             Source::Rule => to.write_str(", or raise the limit of the role in the security rules"),
             Source::Quota => to.write_str(", or raise the quota in the security rules"),
             Source::QueueOption(option) => write!(to, ", or raise {option}"),
+            Source::Level => to.write_str(", or finish the upgrade of the cluster"),
             Source::Memory => to.write_str(", or give the nodes more memory"),
             Source::Files => to.write_str(", or raise the node's limit of open files (ulimit -Hn)"),
         }

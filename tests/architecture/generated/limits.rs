@@ -104,6 +104,9 @@ impl Code {
             }
             Source::Quota => "[by rule](../secure/limit-users.md#quotas)".to_owned(),
             Source::Files => "[by `ulimit -Hn`](../operate/sizing.md#many-connections)".to_owned(),
+            Source::Level => {
+                "only [below level 9](../operate/upgrade.md#feature-levels)".to_owned()
+            }
             Source::Memory => "[by memory](../operate/sizing.md#memory)".to_owned(),
         };
         let shared =

@@ -95,6 +95,7 @@ scenarios! {
 
     rights::new_password_ends_console_logins, 9: [true, true] => [true, false];
     topics::series_ignore_near_future, 9: Some(Rejection::EventTooEarly) => None;
+    resources::sessions_follow_memory, 9: Some(Rejection::TooManySessions) => None;
     rights::safeguards_always_apply, 9: [true, true] => [false, false];
     rights::withdrawals_end_sessions, 9: [true; 4] => [false, true, false, false];
     rights::authors_have_present_roles, 9: [[2; 2]; 4] => [[1; 2], [2; 2], [0; 2], [0; 2]];

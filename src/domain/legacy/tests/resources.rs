@@ -64,6 +64,12 @@ pub(super) fn resources_are_shared_fairly(fixture: &mut Fixture) -> Option<Rejec
     fixture.attempt(SessionId::CLUSTER, Command::OpenSession(fixture.login(BOB, "bob", &[])))
 }
 
+/// A principal that has taken all places for detached sessions opens another.
+pub(super) fn sessions_follow_memory(fixture: &mut Fixture) -> Option<Rejection> {
+    fill_with_detached(fixture, "ann", 256, 256);
+    fixture.attempt(SessionId::CLUSTER, Command::OpenSession(fixture.login(ANN, "ann", &[])))
+}
+
 /// A backend adds a topic after an end user has added all that it can.
 pub(super) fn backends_have_state_reserve(fixture: &mut Fixture) -> Option<Rejection> {
     limit_state(fixture, 8 << 20);

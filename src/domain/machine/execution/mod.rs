@@ -40,6 +40,7 @@ impl Machine {
         let origin = proposal.origin;
         let LogClock { log_time_ms, wall_time_ms, .. } = self.clock;
         let rules = self.configuration.rules();
+        self.sessions.set_follows_memory(rules.sessions_follow_memory);
         let work = self.work_within(state_limit);
         let converts = Rules::of(self.level_of_cluster()).fitting_values_are_converted;
         let context = Context {

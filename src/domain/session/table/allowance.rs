@@ -16,6 +16,8 @@ pub(crate) struct Allowance {
     pub(crate) bytes_max: u64,
     /// The memory that the topics leave to all sessions.
     pub(crate) room_bytes: u64,
+    /// That memory with the reserve of the state limit, as backends and administrators share it.
+    pub(crate) service_pool: FairShare,
     /// An existing client cannot do without the command.
     pub(crate) is_upkeep: bool,
 }
@@ -51,31 +53,40 @@ impl SessionTable {
         Limit::RoleSessions.check_at(own.sessions + 1, most)
     }
 
-    /// Checks the memory that the roles of a principal allow, and the share of an end user.
+    /// Checks the memory that the roles of a principal allow, and its share of the memory of all sessions.
     pub(super) fn check_allowance(
         &self,
         session: &Session,
         growth: usize,
         small_and_transient: bool,
     ) -> Result<(), Exceeded> {
-        let Some(Allowance { class, bytes_max, room_bytes, is_upkeep, .. }) = self.allowance else {
+        let Some(Allowance { class, bytes_max, room_bytes, service_pool, is_upkeep, .. }) =
+            self.allowance
+        else {
             return Ok(());
         };
         let own = self.usage_of(session.principal());
         Limit::RoleSessionBytes.check_at(own.bytes + growth, bytes_max)?;
-        let is_exempt =
-            (small_and_transient || is_upkeep) && own.bytes + growth <= EXEMPT_BYTES_MAX;
-        if class != ClientClass::EndUser || is_exempt {
-            return Ok(());
-        }
-        // The last eighth of the fixed limit is closed to the lasting sessions of every class.
-        let capacity = room_bytes.min(self.bounds.all.bytes as u64 / 8 * 7);
-        let pool = FairShare::within(capacity).with_unit(SMALL_SESSION_BYTES_MAX as u64);
+        // The state limit decides about these for backends and administrators.
+        let is_needed = small_and_transient || is_upkeep;
+        let (pool, limit) = match class {
+            ClientClass::EndUser if is_needed && own.bytes + growth <= EXEMPT_BYTES_MAX => {
+                return Ok(());
+            }
+            ClientClass::EndUser => {
+                // The last eighth of the fixed limit is closed to the lasting sessions of every class.
+                let fixed = self.bounds.all.bytes as u64 / 8 * 7;
+                match self.bounds.are_lifted || room_bytes <= fixed {
+                    true => (FairShare::within(room_bytes), Limit::SessionBytes),
+                    false => (FairShare::within(fixed), Limit::FixedSessions),
+                }
+            }
+            _ if is_needed || !self.bounds.are_lifted => return Ok(()),
+            _ => (service_pool, Limit::SessionBytes),
+        };
         let grown = |usage: Usage| (usage.bytes + usage.answers_bytes + growth) as u64;
-        match pool.admits(class, Demand { total: grown(self.usage), own: grown(own) }) {
-            true => Ok(()),
-            false if capacity == room_bytes => Err(Limit::SessionBytes.at(capacity)),
-            false => Err(Limit::ClusterSessionBytes.at(capacity)),
-        }
+        let demand = Demand { total: grown(self.usage), own: grown(own) };
+        let is_admitted = pool.with_unit(SMALL_SESSION_BYTES_MAX as u64).admits(class, demand);
+        if is_admitted { Ok(()) } else { Err(limit.at(pool.capacity())) }
     }
 }

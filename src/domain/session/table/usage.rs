@@ -9,36 +9,15 @@ use crate::limits::{self, Demand, Exceeded, Limit};
 use crate::outcome::Rejection;
 use crate::session::record::{Session, Usage};
 
-/// Limits on the resources of sessions. The same on every node, since admission depends on them:
-/// only tests use others than the constants.
+/// The fixed limits of the feature levels at which the limits of sessions do not follow the memory.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
     /// All together.
     pub(crate) all: Usage,
     /// Those of one principal.
     pub(crate) principal: Usage,
-}
-
-impl Default for Bounds {
-    fn default() -> Self {
-        Self {
-            all: Usage {
-                sessions: usize::MAX,
-                detached: limits::DETACHED_SESSIONS_MAX,
-                bytes: limits::SESSIONS_BYTES_MAX,
-                answers_bytes: limits::DETACHED_ANSWERS_BYTES_MAX,
-                unprefixed: usize::MAX,
-            },
-            principal: Usage {
-                sessions: usize::MAX,
-                detached: limits::PRINCIPAL_DETACHED_SESSIONS_MAX,
-                bytes: limits::PRINCIPAL_SESSIONS_BYTES_MAX,
-                answers_bytes: limits::PRINCIPAL_DETACHED_ANSWERS_BYTES_MAX,
-                // Each command has this limit.
-                unprefixed: usize::MAX,
-            },
-        }
-    }
+    /// Set before each command, by its feature level. It is no part of the state.
+    pub(crate) are_lifted: bool,
 }
 
 /// Gives some principals lower limits than the usual ones.
@@ -54,6 +33,11 @@ impl SessionTable {
         used.bytes > all.bytes / 2
             || used.detached > all.detached / 2
             || used.answers_bytes > all.answers_bytes / 2
+    }
+
+    /// Says whether only the memory limits the sessions during the next command.
+    pub(crate) fn set_follows_memory(&mut self, follows_memory: bool) {
+        self.bounds.are_lifted = follows_memory;
     }
 
     /// Says who has only a small share during the next command. It is no part of the state.
@@ -87,9 +71,7 @@ impl SessionTable {
         self.by_principal.get(principal).copied().unwrap_or_default()
     }
 
-    /// Whether this session may be opened. Detached sessions are never ended to admit a new one. A
-    /// session that ends with its connection is not kept for its client, so the limit on detached ones
-    /// does not apply to it.
+    /// Whether this session may be opened. Detached sessions are never ended to admit a new one.
     pub(crate) fn check_opening(&self, session: &Session) -> Result<(), Exceeded> {
         let own = self.usage_of(session.principal());
         // A client at its limit can still replace its own session.
@@ -98,17 +80,16 @@ impl SessionTable {
         if replaced.is_none() {
             self.check_session_count(own)?;
         }
-        if session.reconnect_timeout_ms() > 0 {
+        if session.reconnect_timeout_ms() > 0 && !self.bounds.are_lifted {
             let most = self.bounds_of(session.principal());
-            Limit::PrincipalDetachedSessions.check_at(own.detached + 1, most.detached as u64)?;
-            Limit::PrincipalSessionBytes
-                .check_at(own.answers_bytes + 1, most.answers_bytes as u64)?;
-            let check = |limit, of: fn(Usage) -> usize| {
+            Limit::FixedSessions.check_at(own.detached + 1, most.detached as u64)?;
+            Limit::FixedSessions.check_at(own.answers_bytes + 1, most.answers_bytes as u64)?;
+            let check = |of: fn(Usage) -> usize| {
                 let demand = Demand { total: of(self.usage) as u64 + 1, own: of(own) as u64 + 1 };
-                self.check_pool(limit, of(self.bounds.all) as u64, demand)
+                self.check_pool(Limit::FixedSessions, of(self.bounds.all) as u64, demand)
             };
-            check(Limit::DetachedSessions, |it| it.detached)?;
-            check(Limit::DetachedAnswerBytes, |it| it.answers_bytes)?;
+            check(|it| it.detached)?;
+            check(|it| it.answers_bytes)?;
         }
         let bytes = session.usage().bytes;
         let is_charged =
@@ -117,9 +98,7 @@ impl SessionTable {
         self.check_room(session, bytes, bytes.saturating_sub(freed))
     }
 
-    /// Whether a session may grow to `bytes`, which is `growth` more than now. An eighth of each limit is
-    /// reserved for small sessions that end with their connections: to fill it takes thousands of
-    /// connections that stay open. The small share of an external identity does not apply to them either.
+    /// Whether a session may grow to `bytes`, which is `growth` more than now.
     pub(super) fn check_room(
         &self,
         session: &Session,
@@ -131,21 +110,42 @@ impl SessionTable {
         }
         let may_have_all =
             bytes <= limits::SMALL_SESSION_BYTES_MAX && session.reconnect_timeout_ms() == 0;
+        if !self.bounds.are_lifted {
+            self.check_fixed_room(session, growth, may_have_all)?;
+        }
+        self.check_allowance(session, growth, may_have_all)
+    }
+
+    /// An eighth of each fixed limit is reserved for small sessions that end with their connections. The small share of an external
+    /// identity does not apply to them either.
+    fn check_fixed_room(
+        &self,
+        session: &Session,
+        growth: usize,
+        may_have_all: bool,
+    ) -> Result<(), Exceeded> {
         let usable =
             |bound: Usage| (bound.bytes - if may_have_all { 0 } else { bound.bytes / 8 }) as u64;
         let own = self.usage_of(session.principal()).bytes + growth;
-        Limit::PrincipalSessionBytes.check_at(own, usable(self.bounds.principal))?;
+        Limit::FixedSessions.check_at(own, usable(self.bounds.principal))?;
         if !may_have_all {
-            Limit::PrincipalSessionBytes
-                .check_at(own, self.bounds_of(session.principal()).bytes as u64)?;
+            Limit::FixedSessions.check_at(own, self.bounds_of(session.principal()).bytes as u64)?;
         }
-        Limit::ClusterSessionBytes.check_at(self.usage.bytes + growth, usable(self.bounds.all))?;
-        self.check_allowance(session, growth, may_have_all)
+        Limit::FixedSessions.check_at(self.usage.bytes + growth, usable(self.bounds.all))
     }
 
     /// Whether a session may take so many bytes more than now.
     pub(crate) fn check_growth(&self, session: &Session, growth: usize) -> Result<(), Exceeded> {
         self.check_room(session, session.usage().bytes + growth, growth)
+    }
+
+    /// Whether a session may record so many bytes more about the retained messages that it has received.
+    pub(crate) fn has_room_for_copies(&self, session: &Session, growth: usize) -> bool {
+        if self.bounds.are_lifted {
+            return self.check_growth(session, growth).is_ok();
+        }
+        self.usage_of(session.principal()).bytes < self.bounds.principal.bytes / 2
+            && self.usage.bytes < self.bounds.all.bytes / 2
     }
 
     /// Whether a session may get one more answer that holds a path. A client that requests the next

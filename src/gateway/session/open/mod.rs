@@ -264,7 +264,7 @@ async fn open_new(
     let secret = Secret::draw().map_err(entropy)?;
     let session = secret::draw_session_id().map_err(entropy)?;
     let member = context.replication.member();
-    let mut open = OpenSession {
+    let open = OpenSession {
         session,
         secret_hash: secret.hash(),
         roles,
@@ -278,20 +278,9 @@ async fn open_new(
         incarnation: member.incarnation,
         seen,
     };
-    let command = Command::OpenSession(open.clone());
     let is_identified = open.properties.contains_key(CLIENT_ID);
     let records_loss = open.properties.contains_key(by_client_id::MISSED);
-    let mut proposed = propose(context, &command, deadline).await;
-    if let Err(OpenRefused { code: ErrorCode::TooManySessions | ErrorCode::StateLimit, .. }) =
-        &proposed
-        && open.reconnect_timeout_ms > 0
-    {
-        // As many sessions as may wait for their clients do so; one that ends with its connection has room.
-        // Under the same identifier, so that a late copy of the first command opens no second session.
-        open.reconnect_timeout_ms = 0;
-        proposed = propose(context, &Command::OpenSession(open), deadline).await;
-    }
-    let epoch = proposed?;
+    let epoch = propose(context, &Command::OpenSession(open), deadline).await?;
     let lineage = context.replication.lineage();
     let starting = async {
         if is_identified {
@@ -443,6 +432,11 @@ async fn propose(
             // What was true of the principal when its credentials were checked may no longer be.
             let text = "the principal was changed meanwhile";
             Err(OpenRefused::passing(ErrorCode::NotReady, text, 0))
+        }
+        Outcome::Rejected(reason) if reason == Rejection::StateLimit => {
+            // Clients retry after this code, and so return by themselves when the cluster has room again.
+            refusal::count(reason);
+            Err(OpenRefused::new(ErrorCode::TooManySessions, reason))
         }
         Outcome::Rejected(reason) => {
             refusal::count(reason);

@@ -183,8 +183,8 @@ fn run_in(seed: u64, conditions: Conditions, shape: Shape) -> (Report, History) 
         turn(seed, shape, async |world| {
             let (world, slow_look_ups) = live(world, conditions).await;
             let mut report = report(&world);
-            // A full cluster opens sessions that end with their connections, a replica that is behind learns late that a
-            // session was detached, and so does a node whose pause is prolonged by a trial.
+            // A replica that is behind learns late that a session was detached, and so does a node whose pause is prolonged
+            // by a trial.
             report.violations.retain(|violation| !violation.starts_with(lasting::NAME));
             report.exercised.extend([
                 ("run with a state limit", conditions.state_bytes.is_some().into()),

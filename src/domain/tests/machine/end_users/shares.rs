@@ -47,7 +47,6 @@ fn take(
             }),
             Limit::IdempotencyKeys => put("team/a", 1),
             Limit::JobBytes => put("team/a", 2_000 + number as usize % 100),
-            Limit::DetachedSessions => break,
             other => panic!("the test does not know how to take {other:?}"),
         };
         let mut bytes = command.encode();
@@ -60,9 +59,6 @@ fn take(
             return Err(outcome);
         }
     }
-    if limit == Limit::DetachedSessions {
-        public.detach(session);
-    }
     Ok(())
 }
 
@@ -74,8 +70,7 @@ fn limit_of(outcome: &Outcome) -> Limit {
 #[test]
 fn one_and_then_a_hundred_users_leave_some_of_every_pool() {
     let pools = Limit::ALL.iter().copied().filter(|it| it.row().scope == Scope::ClusterPool);
-    // The answers of end users also count towards the memory of sessions, which refuses them first.
-    for limit in pools.filter(|it| *it != Limit::DetachedAnswerBytes) {
+    for limit in pools {
         let mut public = Public::new();
         public.limit_state(match limit {
             Limit::SessionBytes | Limit::IdempotencyKeys => 64 << 20,
@@ -104,6 +99,25 @@ fn one_and_then_a_hundred_users_leave_some_of_every_pool() {
         }
         let backend = public.open("app:service", "TOPIC_CONTROL").unwrap();
         assert!(!public.apply(Some(backend), &put("a", 1)).is_rejected());
+    }
+}
+
+#[test]
+fn a_fleet_with_one_principal_fills_the_memory_and_leaves_room_for_others() {
+    let mut public = Public::new();
+    let limit = 64 << 20;
+    public.limit_state(limit);
+    let refusal = loop {
+        match public.open("app:fleet", "TOPIC_CONTROL") {
+            Ok(session) => public.detach(session),
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!(limit_of(&refusal), Limit::SessionBytes);
+    assert!(public.0.machine.sessions().usage().detached > 32_768);
+    assert!((limit / 100 * 98..limit).contains(&public.0.machine.state_bytes()));
+    for role in ["TOPIC_CONTROL", "ADMINISTRATOR"] {
+        assert!(public.open(&format!("app:{role}"), role).is_ok(), "{role}");
     }
 }
 

@@ -26,7 +26,7 @@ fn it_opens_with_what_it_was_given() {
     assert_eq!(session.state(), SessionState::Active);
     assert_eq!(session.roles(), ["a", "b"]);
     assert_eq!(session.principal(), "principal 1");
-    assert_eq!(session.properties()["$Transport"], "OTHER");
+    assert!(session.properties().get("$Transport").is_some_and(|it| it == "OTHER"));
     assert_eq!((session.host(), session.incarnation()), (NODE, 1));
     assert_eq!((session.reconnect_timeout_ms(), session.opened_at().entry()), (60_000, 1));
     assert_eq!(fixture.machine.sessions_hosted_by(NODE).count(), 1);
@@ -70,8 +70,8 @@ fn an_earlier_run_of_a_node_opens_nothing() {
 
 #[test]
 fn detached_sessions_of_one_principal_leave_room_for_others() {
-    let mut fixture = Fixture::empty();
-    let count = limits::PRINCIPAL_DETACHED_SESSIONS_MAX as u64;
+    let mut fixture = Fixture::empty_at(FeatureLevel(8));
+    let count = 32_768;
     let of = |principal: &str, id: u64| {
         let principal = principal.to_owned();
         Command::OpenSession(OpenSession { principal, ..opening(SessionId(id)) })
