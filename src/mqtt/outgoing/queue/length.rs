@@ -1,6 +1,7 @@
 //! Counts the queued messages of one session on request, because the queue does not know who waits for them.
 
-use super::waiters::Waiters;
+use super::subscribers::Subscribers;
+use super::waiters::{Waiters, room_of};
 use quorate_domain::id::Position;
 use quorate_domain::machine::Machine;
 use quorate_domain::session::record::Session;
@@ -18,12 +19,13 @@ pub(crate) fn length(
 ) -> QueueLength {
     let queue = view.sessions().queue();
     let ranges = context.interest_of(view, session).ranges();
-    let mut waiters = Waiters::new(view);
-    waiters.add_session(context, view, session.id());
+    let subscribers = Subscribers::of(view, std::iter::once(session.id()));
+    let mut waiters = Waiters::new(context, &subscribers, room_of(view));
+    waiters.add_session(session.id());
     let mut messages = 0;
     while after < queue.until() && waiters.work < COUNTING_WORK_MAX {
         let (page, end) = queue.page(&ranges, after, queue.until());
-        messages += page.into_iter().filter(|it| waiters.is_wanted(context, it)).count();
+        messages += page.into_iter().filter(|it| waiters.is_wanted(it)).count();
         after = end;
     }
     QueueLength { messages, is_cut: after < queue.until() }

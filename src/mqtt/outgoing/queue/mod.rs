@@ -18,6 +18,10 @@ mod filters;
 mod length;
 mod room;
 mod round;
+mod subscribers;
+#[cfg(test)]
+mod tests;
+mod waiter;
 mod waiters;
 
 use std::sync::Arc;
@@ -27,7 +31,8 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::length::length;
 use self::round::{COMMAND_TIMEOUT, Interruption, Round};
-use self::waiters::Overflow;
+use self::subscribers::Subscribers;
+use self::waiters::{Overflow, room_of};
 use quorate_domain::command::{Command, QueueMessages};
 use quorate_domain::id::Position;
 use quorate_domain::machine::Machine;
@@ -58,6 +63,7 @@ pub(crate) fn start(context: &Arc<GatewayContext>) {
         context: Arc::clone(context),
         target: 0,
         reviewed: 0,
+        subscribers: None,
         stall: None,
         warned_at: None,
     };
@@ -70,6 +76,8 @@ struct Keeper {
     target: u64,
     /// The newest entry when the last round began.
     reviewed: u64,
+    /// The index of the last round, while this node runs rounds.
+    subscribers: Option<Subscribers>,
     stall: Option<Stall>,
     warned_at: Option<Instant>,
 }
@@ -112,26 +120,44 @@ impl Keeper {
     async fn update(&mut self) -> Option<usize> {
         let context = Arc::clone(&self.context);
         let replication = &context.replication;
-        let (behind, has_changed) = {
-            let view = replication.view();
-            let queued_bytes = view.sessions().queue().bytes();
-            metrics::mqtt_queued(queued_bytes);
-            if replication.is_quarantined() || !replication.reaches_quorum() {
-                self.stall = None;
-                return None;
-            }
-            let behind = view.sessions().unqueued_after().filter(|after| self.is_behind(*after));
-            self.observe(behind, &view);
-            let reviewed = std::mem::replace(&mut self.reviewed, view.applied());
-            (behind, queued_bytes > 0 && reviewed != view.applied())
+        let (view, supervisor) = (replication.view(), &context.supervisor);
+        let queued_bytes = view.sessions().queue().bytes();
+        metrics::mqtt_queued(queued_bytes);
+        let is_able = !replication.is_quarantined() && replication.reaches_quorum();
+        // The index holds a former state in memory.
+        let leads = is_able && replication.is_leader();
+        let unused = self.subscribers.take_if(|_| !leads);
+        // Finding that nobody waits visits all sessions.
+        let sessions = view.sessions().clone();
+        let search = move || {
+            drop(unused);
+            sessions.unqueued_after()
         };
+        let unqueued_after = supervisor.blocking("MQTT queue", search).await.ok()?;
+        if !is_able {
+            self.stall = None;
+            return None;
+        }
+        let behind = unqueued_after.filter(|after| self.is_behind(*after));
+        self.observe(behind, &view);
+        let reviewed = std::mem::replace(&mut self.reviewed, view.applied());
+        let has_changed = queued_bytes > 0 && reviewed != view.applied();
         let now = context.clock.now();
         let is_first = is_about_to_begin(&replication.view());
         let is_due = match replication.is_leader() {
             true => behind.is_some() || has_changed,
             false => self.stall.is_some_and(|it| is_first || now >= it.since + TAKEOVER_AFTER),
         };
+        let former = self.subscribers.take();
+        let keeps_index = is_due || former.is_some() && unqueued_after.is_some();
+        if !keeps_index && former.is_none() {
+            return None;
+        }
+        let room = room_of(&view);
+        let update = move || keeps_index.then(|| Subscribers::updated(former, &view));
+        let subscribers = supervisor.blocking("MQTT queue", update).await.ok()??;
         if !is_due {
+            self.subscribers = Some(subscribers);
             return None;
         }
         let is_hopeless = |it: Stall| {
@@ -139,13 +165,14 @@ impl Keeper {
         };
         let mut skips = replication.is_leader() && self.stall.is_some_and(is_hopeless);
         let until = Position::end_of_entry(self.target);
-        let mut round = Box::new(Round::begin(&context, until).await);
+        let mut round = Box::new(Round::new(&context, &subscribers, room));
         if let Some(stall) = self.stall.filter(|_| is_about_to_begin(&replication.view())) {
             let needs_all = now < stall.since + BEGIN_WITHOUT_MEMBERS_AFTER;
             skips |= beginning::is_here(replication, stall.after, self.target, needs_all).await;
         }
-        let result = Box::pin(round.run(behind.map(|_| until), skips)).await;
+        let result = Box::pin(round.run(behind.map(|after| (after, until)), skips)).await;
         let (work, overflow) = round.finish();
+        self.subscribers = Some(subscribers);
         match result {
             Ok(()) => self.report(&overflow),
             Err(Interruption::Gone) => self.announce().await,

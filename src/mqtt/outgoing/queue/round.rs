@@ -1,6 +1,6 @@
 //! One update of the queue: the messages that nobody waits for are removed, and the log is examined up to a newer entry.
 //!
-//! A round keeps nothing for the next one, and decides on a state that is at least as new as the events that it examines.
+//! A round keeps no decision for the next one, and decides on a state that is at least as new as the events that it examines.
 //! Receipts never fall, and later subscriptions do not get earlier messages. So its commands stay right if they are applied
 //! late, twice, or between those of another node.
 
@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::room::Room;
+use super::subscribers::Subscribers;
 use super::waiters::{Offer, Overflow, Waiters};
 use quorate_domain::command::{Command, QueueMessages, RecordOverflows};
 use quorate_domain::id::Position;
@@ -20,8 +22,6 @@ use quorate_replication::log_state::Read;
 use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 use quorate_runtime::telemetry::event;
 
-/// Work after which other tasks take their turn.
-const WORK_PER_TURN: usize = 8_192;
 const BLOCKS_PER_READ: usize = 16;
 /// Bytes of the messages that one command removes, except for the last. The cluster takes twice as many.
 const REMOVED_BYTES_MAX: u64 = 4 << 20;
@@ -41,68 +41,59 @@ pub(super) enum Interruption {
 #[derive(Debug)]
 pub(super) struct Round<'a> {
     context: &'a GatewayContext,
-    /// As it was when the round began, like the position after which the log has to be examined.
-    queue: Queue,
-    unqueued_after: Option<Position>,
-    waiters: Waiters,
+    /// As it was when the round began.
+    queue: &'a Queue,
+    waiters: Waiters<'a>,
     /// The next command, the bytes of the messages that it adds and removes, and the time of the last one.
     command: QueueMessages,
     bytes: (u64, u64),
     proposed_at: Instant,
-    /// The work at the end of the last turn.
-    turn: usize,
     /// The work that the next round repeats, however little the log grows.
     repeated_work: usize,
 }
 
 impl<'a> Round<'a> {
-    /// Finds those that wait for messages up to `until`, which this node has applied.
-    pub(super) async fn begin(context: &'a GatewayContext, until: Position) -> Self {
-        let view = context.replication.view();
-        let queue = view.sessions().queue().clone();
-        let until = until.max(queue.until());
-        let waiting = view.sessions().waiting().filter(|(_, after)| *after < until);
-        let sessions: Vec<_> = waiting.map(|(session, _)| session).collect();
-        let mut round = Self {
+    /// A round on the state that `subscribers` and `room` are of.
+    pub(super) fn new(
+        context: &'a GatewayContext,
+        subscribers: &'a Subscribers,
+        room: Room,
+    ) -> Self {
+        Self {
             context,
-            queue,
-            unqueued_after: view.sessions().unqueued_after(),
-            waiters: Waiters::new(&view),
+            queue: subscribers.sessions.queue(),
+            waiters: Waiters::new(context, subscribers, room),
             command: QueueMessages::default(),
             bytes: (0, 0),
             proposed_at: context.clock.now(),
-            turn: 0,
             repeated_work: 0,
-        };
-        view.sessions().all_remainders().for_each(|it| round.waiters.add_remainder(context, it));
-        for session in sessions {
-            round.waiters.add_session(context, &view, session);
-            round.share_thread().await;
         }
-        round
     }
 
     /// The work that the next round repeats, and the messages that it had no room for.
     pub(super) fn finish(self) -> (usize, Overflow) {
-        (self.repeated_work, self.waiters.overflow)
+        (self.repeated_work + self.waiters.searched, self.waiters.overflow)
     }
 
-    /// Removes messages, and examines the events up to `until`, if that is given. `skips`: it passes events that are gone.
+    /// Removes messages, and examines the events between two positions, if these are given. `skips`: it passes events that are
+    /// gone.
     pub(super) async fn run(
         &mut self,
-        until: Option<Position>,
+        between: Option<(Position, Position)>,
         skips: bool,
     ) -> Result<(), Interruption> {
-        let mut after = Position::START;
-        while let Some(last) = self.review(after) {
-            after = last;
+        self.waiters.add_remainders().await;
+        for message in self.queue.messages_after(Position::START) {
+            if !self.waiters.take(message, Offer::Queued).await {
+                self.command.removed.push(message.position);
+                self.bytes.1 += message.bytes();
+            }
             if self.command.removed.len() >= PAGE_ITEMS_MAX || self.bytes.1 >= REMOVED_BYTES_MAX {
                 self.propose().await?;
             }
-            self.share_thread().await;
         }
         self.repeated_work = self.waiters.work;
-        let examined = match self.unqueued_after.zip(until) {
+        let examined = match between {
             Some((after, until)) if after < until => self.examine(after, until, skips).await,
             _ => Ok(()),
         };
@@ -110,25 +101,6 @@ impl<'a> Round<'a> {
             self.propose().await?;
         }
         examined
-    }
-
-    /// Offers the next queued messages; gives the position of the last, or `None` if there are none.
-    fn review(&mut self, after: Position) -> Option<Position> {
-        let mut last = None;
-        for message in self.queue.messages_after(after) {
-            last = Some(message.position);
-            if !self.waiters.take(self.context, message, Offer::Queued) {
-                self.command.removed.push(message.position);
-                self.bytes.1 += message.bytes();
-            }
-            if self.command.removed.len() >= PAGE_ITEMS_MAX
-                || self.bytes.1 >= REMOVED_BYTES_MAX
-                || self.waiters.work >= self.turn + WORK_PER_TURN
-            {
-                break;
-            }
-        }
-        last
     }
 
     /// Offers the values between two positions, of which the second is the end of an entry.
@@ -173,7 +145,7 @@ impl<'a> Round<'a> {
                 self.propose().await?;
             }
             self.waiters.work += BLOCKS_PER_READ;
-            self.share_thread().await;
+            self.waiters.share_thread().await;
         }
         Ok(())
     }
@@ -181,9 +153,7 @@ impl<'a> Round<'a> {
     async fn offer(&mut self, message: QueuedMessage) -> Result<(), Interruption> {
         let (position, bytes) = (message.position, message.bytes());
         let offer = if bytes <= COMMAND_BYTES_MAX as u64 { Offer::New } else { Offer::TooLarge };
-        if self.waiters.take(self.context, &message, offer)
-            && !is_planted(PlantedFault::QueuesNothing)
-        {
+        if self.waiters.take(&message, offer).await && !is_planted(PlantedFault::QueuesNothing) {
             if self.command.added.len() >= PAGE_ITEMS_MAX
                 || self.bytes.0 + bytes > ENTRY_BYTES_SOFT as u64
             {
@@ -193,7 +163,6 @@ impl<'a> Round<'a> {
             self.bytes.0 += bytes;
         }
         self.command.until = position;
-        self.share_thread().await;
         Ok(())
     }
 
@@ -224,13 +193,6 @@ impl<'a> Round<'a> {
         match proposed {
             Ok((Outcome::Done | Outcome::Unchanged, _)) => Ok(()),
             _ => Err(Interruption::NotApplied),
-        }
-    }
-
-    async fn share_thread(&mut self) {
-        if self.waiters.work >= self.turn + WORK_PER_TURN {
-            self.turn = self.waiters.work;
-            tokio::task::yield_now().await;
         }
     }
 }

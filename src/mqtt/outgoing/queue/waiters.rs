@@ -1,50 +1,56 @@
-//! The sessions and remainders that wait for messages, and the decision which messages the queue keeps for them.
+//! The decision which messages the queue keeps for the sessions and remainders that wait.
 //!
 //! Messages are offered in the order of their positions, first the queued ones and then new ones. Each waiter takes its
 //! unacknowledged messages until it has reached its limits. The queue keeps a message if at least one waiter takes it.
+//!
+//! A session is loaded only when a message has one of its keys. Of a crowd with the same key only the first few are, and further
+//! ones while nobody has taken the message. Those count the messages that have passed meanwhile by their paths.
 
-use std::cell::OnceCell;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use super::filters::{FilterTrie, is_indexed_whole};
+use super::filters::Key;
 use super::room::Room;
-use crate::codec::Qos;
-use crate::message::Envelope;
-use crate::names;
-use crate::outgoing::subscriptions::{awaits_retained, restored};
+use super::subscribers::{Listed, Subscribers};
+use super::waiter::{Facts, Owner, Surroundings, Taken, Waiter};
 use quorate_domain::id::{Index, Position, SessionId};
-use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Machine;
-use quorate_domain::selector::{Selections, Selector};
-use quorate_domain::session::messaging::given_name;
 use quorate_domain::session::messaging::queue::QueuedMessage;
-use quorate_domain::session::messaging::receipts::Receipts;
-use quorate_domain::session::messaging::remainders::Remainder;
+use quorate_domain::session::record::Session;
 use quorate_domain::topic::path::TopicPath;
-use quorate_gateway::context::GatewayContext;
-use quorate_gateway::delivery::interest::Interest;
 
 /// Work is counted in comparisons of a message with one subscription. A message and a subscription cost so much themselves.
 const WORK_PER_ITEM: usize = 10;
+/// Work after which other tasks take their turn.
+const WORK_PER_TURN: usize = 8_192;
+/// The sessions of a key that are loaded even if another one takes the message.
+const LOADED_MIN: usize = 32;
 
 #[derive(Debug)]
-pub(super) struct Waiters {
-    all: Vec<Waiter>,
-    filters: FilterTrie<Filter>,
-    /// One of the filters awaits retained messages.
-    awaits_retained: bool,
-    /// The places in `all` of the shared subscriptions, by their identifiers.
-    members: BTreeMap<Index, usize>,
+pub(super) struct Waiters<'a> {
+    node: &'a dyn Surroundings,
+    subscribers: &'a Subscribers,
+    all: Vec<Waiter<'a>>,
+    loaded: BTreeSet<SessionId>,
+    groups: BTreeMap<Key, Group<'a>>,
+    /// The kept messages that sessions which are not loaded may want, each with the bytes of those up to it.
+    passed: BTreeMap<TopicPath, Vec<(Position, u64)>>,
     /// The number of each principal.
-    principals: BTreeMap<String, usize>,
+    principals: BTreeMap<&'a str, usize>,
+    taken_max: Taken,
     room: Room,
     /// The places in `all` of those that wait for the message at hand.
     wanting: Vec<usize>,
     pub(super) overflow: Overflow,
     /// The overflows of sessions that the log does not have yet.
     pub(super) unrecorded: BTreeMap<SessionId, u64>,
+    /// The loaded sessions whose overflow has been noted.
+    noted: BTreeSet<SessionId>,
     pub(super) work: usize,
+    /// The sessions that were found to take no more, which the next round will look at again.
+    pub(super) searched: usize,
+    /// The work at the end of the last turn.
+    turn: usize,
 }
 
 /// New messages that the queue had no room for.
@@ -53,234 +59,6 @@ pub(super) struct Overflow {
     pub(super) messages: u64,
     /// A disconnected session that waits for one of them.
     pub(super) session: Option<SessionId>,
-}
-
-#[derive(Debug)]
-struct Waiter {
-    /// `None` for a remainder.
-    reader: Option<Reader>,
-    principal: usize,
-    class: ClientClass,
-    receipts: Receipts,
-    /// The newest message that it was offered.
-    offered: Position,
-    /// What it has taken so far.
-    messages: u32,
-    bytes: u64,
-}
-
-#[derive(Debug)]
-struct Reader {
-    session: SessionId,
-    is_detached: bool,
-    overflows_until: Option<u64>,
-    interest: Interest,
-}
-
-/// A subscription with QoS 1 or 2 that is not shared.
-#[derive(Debug, Clone)]
-struct Filter {
-    /// The place of its session in `all`.
-    waiter: usize,
-    name: Arc<str>,
-    /// It matches every path for which the trie finds it.
-    is_exact: bool,
-    /// Its messages are those between these commands.
-    since: Index,
-    until: Index,
-    no_local: bool,
-    awaits_retained: bool,
-}
-
-impl Waiters {
-    /// None yet, with the room of this state.
-    pub(super) fn new(view: &Machine) -> Self {
-        let other_bytes = view.state_bytes().saturating_sub(view.sessions().queue().bytes());
-        Self {
-            all: Vec::new(),
-            filters: FilterTrie::new(),
-            awaits_retained: false,
-            members: BTreeMap::new(),
-            principals: BTreeMap::new(),
-            room: Room::new(view.configuration().state_limit(), other_bytes),
-            wanting: Vec::new(),
-            overflow: Overflow::default(),
-            unrecorded: BTreeMap::new(),
-            work: 0,
-        }
-    }
-
-    pub(super) fn add_session(&mut self, context: &GatewayContext, view: &Machine, id: SessionId) {
-        let Some((session, messaging)) = view.session(id).zip(view.sessions().messaging(id)) else {
-            return;
-        };
-        let (waiter, interest) = (self.all.len(), context.interest_of(view, session));
-        for (name, subscription) in messaging.subscriptions() {
-            self.work += WORK_PER_ITEM;
-            let text = given_name(name);
-            if !subscription.options.is_queued {
-                continue;
-            }
-            if names::is_shared(text) {
-                self.members.insert(subscription.since, waiter);
-            } else if session.collects_messages() {
-                let filter = Filter {
-                    waiter,
-                    name: Arc::clone(name),
-                    is_exact: is_indexed_whole(text),
-                    since: subscription.since,
-                    until: if subscription.is_ended {
-                        subscription.renewed
-                    } else {
-                        Index(u64::MAX)
-                    },
-                    no_local: restored(subscription.options.of_front).no_local,
-                    awaits_retained: awaits_retained(messaging, subscription),
-                };
-                self.awaits_retained |= filter.awaits_retained;
-                // A filter becomes a path as a name does.
-                match names::path_of(text).filter(|_| !interest.has_tree()) {
-                    Some(path) => self.filters.insert(path.as_str(), filter),
-                    None => self.add_by_branches(&interest, &subscription.selector, filter),
-                }
-            }
-        }
-        let is_detached = session.detached_at_ms().is_some();
-        let overflows_until = messaging.overflows_until();
-        let reader = Reader { session: id, is_detached, overflows_until, interest };
-        let class = context.entitlement(session.principal(), session.roles()).class;
-        self.add(Some(reader), session.principal(), class, messaging.receipts().clone());
-    }
-
-    /// Adds a filter for the whole branches that may have its topics. Its session has branch mappings, or it is too long for a
-    /// path.
-    fn add_by_branches(&mut self, access: &Interest, selector: &Selector, mut filter: Filter) {
-        let mut selections = Selections::default();
-        let _was_accepted_before = selections.add("", true, selector.clone());
-        let interest = access.with_selections(Arc::new(selections));
-        filter.is_exact = false;
-        for branch in interest.prefixes() {
-            let below = if branch.is_empty() { "#".to_owned() } else { format!("{branch}/#") };
-            self.filters.insert(&below, filter.clone());
-        }
-    }
-
-    pub(super) fn add_remainder(&mut self, context: &GatewayContext, remainder: &Remainder) {
-        self.members.insert(remainder.since, self.all.len());
-        let receipts = Receipts { position: remainder.after, ..Receipts::default() };
-        // Its roles have ended with its session.
-        let class = context.entitlement(&remainder.principal, &[]).class;
-        self.add(None, &remainder.principal, class, receipts);
-    }
-
-    fn add(
-        &mut self,
-        reader: Option<Reader>,
-        principal: &str,
-        class: ClientClass,
-        receipts: Receipts,
-    ) {
-        let next = self.principals.len();
-        let principal = *self.principals.entry(principal.to_owned()).or_insert(next);
-        let offered = Position::START;
-        self.all.push(Waiter {
-            reader,
-            principal,
-            class,
-            receipts,
-            offered,
-            messages: 0,
-            bytes: 0,
-        });
-        self.work += WORK_PER_ITEM;
-    }
-
-    /// Whether a waiter would be sent a message, whatever its limits.
-    pub(super) fn is_wanted(&mut self, context: &GatewayContext, message: &QueuedMessage) -> bool {
-        self.find_wanting(context, message);
-        !self.wanting.is_empty()
-    }
-
-    /// Whether the queue keeps a message.
-    pub(super) fn take(
-        &mut self,
-        context: &GatewayContext,
-        message: &QueuedMessage,
-        offer: Offer,
-    ) -> bool {
-        self.find_wanting(context, message);
-        let (settings, bytes) = (&context.limits.mqtt, message.bytes());
-        let is_below_limits = |it: &Waiter| {
-            it.messages < settings.queued_messages_max && it.bytes < settings.queued_bytes_max
-        };
-        let wanting = || self.wanting.iter().filter_map(|place| self.all.get(*place));
-        let payer = wanting().filter(|it| is_below_limits(it)).find(|it| match offer {
-            Offer::Queued => true,
-            Offer::New => self.room.admits(bytes, it.principal, it.class, it.bytes),
-            Offer::TooLarge => false,
-        });
-        let Some(principal) = payer.map(|it| it.principal) else {
-            if offer != Offer::Queued && !self.wanting.is_empty() {
-                let mut readers = wanting().filter_map(|it| it.reader.as_ref());
-                let absent = readers.find(|it| it.is_detached).map(|it| it.session);
-                self.overflow.session = self.overflow.session.or(absent);
-                self.overflow.messages += 1;
-            }
-            self.note_overflows(message.position.index.entry());
-            return false;
-        };
-        self.room.charge(bytes, principal);
-        for place in &self.wanting {
-            if let Some(waiter) = self.all.get_mut(*place).filter(|it| is_below_limits(it)) {
-                waiter.messages += 1;
-                waiter.bytes += bytes;
-            }
-        }
-        true
-    }
-
-    /// The sessions that want the message at hand will not find it in the queue. A record reaches as far ahead as its session
-    /// is behind, so a session that stays away needs ever fewer records.
-    fn note_overflows(&mut self, entry: u64) {
-        for place in &self.wanting {
-            if let Some(Waiter { reader: Some(reader), receipts, .. }) = self.all.get_mut(*place)
-                && reader.overflows_until < Some(entry)
-            {
-                let until = entry + entry.saturating_sub(receipts.position.index.entry());
-                reader.overflows_until = Some(until);
-                self.unrecorded.insert(reader.session, until);
-            }
-        }
-    }
-
-    /// Finds those that have not acknowledged a message and would be sent it.
-    fn find_wanting(&mut self, context: &GatewayContext, message: &QueuedMessage) {
-        let Self { all, filters, awaits_retained, members, wanting, work, .. } = self;
-        let position = message.position;
-        wanting.clear();
-        *work += WORK_PER_ITEM;
-        let known = OnceCell::new();
-        let facts = || known.get_or_init(|| Facts::of(context, message, *awaits_retained));
-        let mut offer = |place: usize, filter: Option<&Filter>| {
-            *work += 1;
-            if let Some(waiter) = all.get_mut(place)
-                && waiter.offered != position
-                && waiter.receipts.is_open(position)
-                && waiter.wants(message, facts(), filter)
-            {
-                waiter.offered = position;
-                wanting.push(place);
-            }
-        };
-        filters.visit(message.path.as_str(), |matching| {
-            if facts().qos != Qos::AtMostOnce || facts().is_retained {
-                matching.iter().for_each(|filter| offer(filter.waiter, Some(filter)));
-            }
-        });
-        for place in message.dealt.iter().filter_map(|since| members.get(since)) {
-            offer(*place, None);
-        }
-    }
 }
 
 /// Where a message comes from.
@@ -293,63 +71,340 @@ pub(super) enum Offer {
     TooLarge,
 }
 
-/// What is the same about a message for all waiters.
-struct Facts {
-    qos: Qos,
-    sender: Option<SessionId>,
-    has_expired: bool,
-    /// It has QoS 0 and is the present value of its topic, and some subscription awaits retained messages.
-    is_retained: bool,
+/// Those that have one key.
+#[derive(Debug, Default)]
+struct Group<'a> {
+    /// The loaded ones, by their places in `all`. A remainder has no subscription.
+    members: Vec<(usize, Option<Listed<'a>>)>,
+    /// The last session of the index that has been looked at, and whether it has no further one.
+    last: Option<SessionId>,
+    is_scanned: bool,
+    /// Sessions that are not loaded, because they have acknowledged the messages up to a later position.
+    later: BinaryHeap<Reverse<(Position, SessionId)>>,
+    /// Sessions that are not loaded, because they take no more. The first `noted` have a record of that.
+    full: Vec<SessionId>,
+    noted: usize,
+    /// The paths in `passed` that have this key.
+    paths: BTreeSet<TopicPath>,
 }
 
-impl Facts {
-    fn of(context: &GatewayContext, message: &QueuedMessage, awaits_retained: bool) -> Self {
-        let Envelope { qos, expires_ms, sender, .. } = Envelope::of(&message.headers);
-        let is_present = || {
-            let view = context.replication.view();
-            view.topic_at(&message.path).is_some_and(|it| it.version() == message.position.index)
-        };
+/// The message at hand.
+struct Offered<'a> {
+    message: &'a QueuedMessage,
+    facts: Facts,
+    keys: Vec<Key>,
+    offer: Offer,
+}
+
+impl<'a> Waiters<'a> {
+    /// None yet.
+    pub(super) fn new(
+        node: &'a dyn Surroundings,
+        subscribers: &'a Subscribers,
+        room: Room,
+    ) -> Self {
         Self {
-            qos,
-            sender,
-            has_expired: expires_ms.is_some_and(|at_ms| at_ms < context.clock.wall_ms()),
-            is_retained: awaits_retained
-                && qos == Qos::AtMostOnce
-                && !message.transient
-                && is_present(),
+            node,
+            subscribers,
+            all: Vec::new(),
+            loaded: BTreeSet::new(),
+            groups: BTreeMap::new(),
+            passed: BTreeMap::new(),
+            principals: BTreeMap::new(),
+            taken_max: node.taken_max(),
+            room,
+            wanting: Vec::new(),
+            overflow: Overflow::default(),
+            unrecorded: BTreeMap::new(),
+            noted: BTreeSet::new(),
+            work: 0,
+            searched: 0,
+            turn: 0,
         }
     }
-}
 
-impl Waiter {
-    /// Whether it wants a message through this filter, or else because the message was dealt to it.
-    fn wants(&self, message: &QueuedMessage, facts: &Facts, filter: Option<&Filter>) -> bool {
-        let position = message.position;
-        // An exchange that has begun is completed \[MQTT-4.3.3-7\].
-        if facts.has_expired && !self.receipts.exchanges.iter().any(|it| it.position == position) {
-            return false;
+    pub(super) async fn add_remainders(&mut self) {
+        for remainder in self.subscribers.sessions.all_remainders() {
+            let waiter =
+                self.waiter(Owner::Remainder { after: remainder.after }, &remainder.principal);
+            let group = self.groups.entry(Key::of_member(remainder.since)).or_default();
+            group.members.push((self.all.len(), None));
+            self.all.push(waiter);
+            self.share_thread().await;
         }
-        let Some((filter, reader)) = filter.zip(self.reader.as_ref()) else {
-            return facts.qos != Qos::AtMostOnce;
+    }
+
+    pub(super) fn add_session(&mut self, id: SessionId) {
+        if let Some((waiter, keys)) = self.load(id) {
+            self.keep(id, waiter, keys);
+        }
+    }
+
+    /// Whether one of the added sessions would be sent a message, whatever its limits.
+    pub(super) fn is_wanted(&mut self, message: &QueuedMessage) -> bool {
+        self.offered(message, Offer::Queued).is_some_and(|it| self.find_wanting(&it) > 0)
+    }
+
+    /// Whether the queue keeps a message.
+    pub(super) async fn take(&mut self, message: &QueuedMessage, offer: Offer) -> bool {
+        self.share_thread().await;
+        let Some(offered) = self.offered(message, offer) else { return false };
+        for key in &offered.keys {
+            while self.groups.get(key).is_none_or(|it| it.members.len() < LOADED_MIN)
+                && let Some(id) = self.next_open(*key, message.position).await
+            {
+                self.add_session(id);
+            }
+        }
+        self.find_wanting(&offered);
+        let mut wanting = self.wanting.iter().filter_map(|place| self.all.get(*place));
+        let payer = wanting.find(|it| self.can_pay(it, &offered)).map(|it| it.principal);
+        let payer = match payer {
+            None => self.search_payer(&offered).await,
+            found => found,
         };
-        // A subscription with unfinished retained messages gets such a value among its events.
-        (facts.qos != Qos::AtMostOnce || facts.is_retained && filter.awaits_retained)
-            && filter.since < position.index
-            && position.index < filter.until
-            && !(filter.no_local && facts.sender == Some(reader.session))
-            && reader.sees(&message.path, filter)
-    }
-}
-
-impl Reader {
-    /// Whether the session gets the topic at a path through a filter that the trie has found.
-    fn sees(&self, path: &TopicPath, filter: &Filter) -> bool {
-        if filter.is_exact {
-            return self.interest.may_read(path);
+        match payer {
+            Some(principal) => self.charge(&offered, principal),
+            None => self.note_overflows(&offered).await,
         }
-        self.interest.subscribed_path(path).is_some_and(|seen| {
-            names::name_of(seen.as_str())
-                .is_some_and(|name| names::matches(given_name(&filter.name), &name))
+        payer.is_some()
+    }
+
+    pub(super) async fn share_thread(&mut self) {
+        if self.work >= self.turn + WORK_PER_TURN {
+            self.turn = self.work;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// `None` if nobody can want the message.
+    fn offered<'m>(&mut self, message: &'m QueuedMessage, offer: Offer) -> Option<Offered<'m>> {
+        self.work += WORK_PER_ITEM;
+        let mut keys = Some(self.subscribers.matching(message)).filter(|it| !it.is_empty())?;
+        let facts = Facts::of(message, self.node.wall_ms());
+        if facts.is_exceptional() {
+            let exceptional = keys.into_iter().map(Key::exceptional);
+            keys = exceptional.filter(|key| self.subscribers.has(*key)).collect();
+        }
+        let is_retained = || !message.transient && self.node.is_present(message);
+        let may_be_wanted = !keys.is_empty() && (!facts.has_qos_0() || is_retained());
+        may_be_wanted.then_some(Offered { message, facts, keys, offer })
+    }
+
+    /// Finds the loaded waiters that want a message; gives their number.
+    fn find_wanting(&mut self, offered: &Offered<'_>) -> usize {
+        let Offered { message, facts, keys, .. } = offered;
+        self.wanting.clear();
+        let groups = keys.iter().filter_map(|key| self.groups.get(key));
+        for (place, listed) in groups.flat_map(|group| &group.members) {
+            self.work += 1;
+            if let Some(waiter) = self.all.get_mut(*place)
+                && waiter.offered != message.position
+                && waiter.wants(message, facts, listed.as_ref())
+            {
+                waiter.offered = message.position;
+                self.wanting.push(*place);
+            }
+        }
+        self.wanting.len()
+    }
+
+    fn can_pay(&self, waiter: &Waiter<'_>, offered: &Offered<'_>) -> bool {
+        let Waiter { principal, class, taken, .. } = *waiter;
+        taken.is_below(self.taken_max)
+            && match offered.offer {
+                Offer::Queued => true,
+                Offer::New => {
+                    self.room.admits(offered.message.bytes(), principal, class, taken.bytes)
+                }
+                Offer::TooLarge => false,
+            }
+    }
+
+    /// The next session with a key that is not loaded, and whose receipts end before a position.
+    async fn next_open(&mut self, key: Key, position: Position) -> Option<SessionId> {
+        let subscribers = self.subscribers;
+        loop {
+            self.work += 1;
+            self.share_thread().await;
+            let group = self.groups.entry(key).or_default();
+            let id = if group.later.peek().is_some_and(|Reverse((after, _))| *after < position) {
+                group.later.pop().map(|Reverse((_, id))| id)?
+            } else if group.is_scanned {
+                return None;
+            } else {
+                let next = subscribers.next(key, group.last);
+                (group.last, group.is_scanned) = (next, next.is_none());
+                next?
+            };
+            match subscribers.sessions.messaging(id).map(|it| it.receipts().position) {
+                _ if self.loaded.contains(&id) => {}
+                Some(after) if after >= position => group.later.push(Reverse((after, id))),
+                _ => return Some(id),
+            }
+        }
+    }
+
+    /// Loads further sessions until one takes the message; gives its principal.
+    async fn search_payer(&mut self, offered: &Offered<'_>) -> Option<usize> {
+        let Offered { message, facts, keys, .. } = offered;
+        let literal = Key::of_filter(message.path.as_str(), |_| {});
+        let is_plain = !message.path.as_str().contains(['+', '#']);
+        for key in keys {
+            while let Some(id) = self.next_open(*key, message.position).await {
+                let is_full = is_plain && *key == literal && self.is_filled_by(&message.path, id);
+                let loaded = if is_full { None } else { self.load(id) };
+                if let Some((mut waiter, own)) = loaded {
+                    let mut matching = own.iter().filter(|(own, _)| keys.contains(own));
+                    let wants = matching.any(|(_, it)| waiter.wants(message, facts, Some(it)));
+                    if !wants {
+                        self.keep(id, waiter, own);
+                        continue;
+                    }
+                    if self.can_pay(&waiter, offered) {
+                        let principal = waiter.principal;
+                        waiter.offered = message.position;
+                        self.wanting.push(self.all.len());
+                        self.keep(id, waiter, own);
+                        return Some(principal);
+                    }
+                }
+                self.groups.entry(*key).or_default().full.push(id);
+                self.searched += 1;
+            }
+        }
+        None
+    }
+
+    /// Whether the messages of one path alone fill the queue of a session that gets them. That is cheaper than loading it.
+    fn is_filled_by(&self, path: &TopicPath, id: SessionId) -> bool {
+        self.subscribers.sessions.messaging(id).is_some_and(|messaging| {
+            let newest = messaging.subscriptions().map(|(_, it)| it.renewed).max();
+            let passed =
+                self.passed(path, messaging.receipts().position, newest.unwrap_or_default());
+            !passed.is_below(self.taken_max)
         })
     }
+
+    /// The messages of a path in `passed` that follow both a position and a command.
+    fn passed(&self, path: &TopicPath, after: Position, since: Index) -> Taken {
+        let all = self.passed.get(path).map_or(&[][..], Vec::as_slice);
+        let earlier = all.partition_point(|(at, _)| *at <= after || at.index <= since);
+        let bytes_of = |count: usize| all.get(..count).and_then(<[_]>::last).map_or(0, |it| it.1);
+        Taken {
+            messages: (all.len() - earlier) as u64,
+            bytes: bytes_of(all.len()) - bytes_of(earlier),
+        }
+    }
+
+    /// A session with the messages that it has taken so far, and its keys.
+    fn load(&mut self, id: SessionId) -> Option<(Waiter<'a>, Vec<(Key, Listed<'a>)>)> {
+        let subscribers = self.subscribers;
+        let session = subscribers.sessions.get(id)?;
+        let receipts = subscribers.sessions.messaging(id)?.receipts();
+        let owner = Owner::Session { session, receipts, access: self.node.access_of(session) };
+        let mut waiter = self.waiter(owner, session.principal());
+        let mut keys = Vec::new();
+        subscribers.visit_keys(id, |key, listed| keys.extend(listed.map(|it| (key, it))));
+        let (mut counted, mut work) = (BTreeSet::new(), 0);
+        for (key, listed) in keys.iter().filter(|(_, it)| !it.subscription.is_ended) {
+            for path in self.groups.get(key).into_iter().flat_map(|group| &group.paths) {
+                work += 1;
+                if waiter.sees(path, listed) && counted.insert(path.as_str()) {
+                    let since = listed.subscription.since;
+                    waiter.taken.add(self.passed(path, receipts.position, since));
+                }
+            }
+        }
+        self.work += work + keys.len() * WORK_PER_ITEM;
+        Some((waiter, keys))
+    }
+
+    fn waiter(&mut self, of: Owner<'a>, name: &'a str) -> Waiter<'a> {
+        self.work += WORK_PER_ITEM;
+        let next = self.principals.len();
+        let principal = *self.principals.entry(name).or_insert(next);
+        let class = self.node.class_of(name, of.session());
+        Waiter { of, principal, class, offered: Position::START, taken: Taken::default() }
+    }
+
+    fn keep(&mut self, id: SessionId, waiter: Waiter<'a>, keys: Vec<(Key, Listed<'a>)>) {
+        for (key, listed) in keys {
+            let members = &mut self.groups.entry(key).or_default().members;
+            // Most filters belong to one device.
+            members.reserve_exact(usize::from(members.is_empty()));
+            members.push((self.all.len(), Some(listed)));
+        }
+        self.all.push(waiter);
+        self.loaded.insert(id);
+    }
+
+    /// Counts a kept message for a principal, and for all that take it.
+    fn charge(&mut self, offered: &Offered<'_>, principal: usize) {
+        let Offered { message, facts, keys, .. } = offered;
+        let (position, bytes) = (message.position, message.bytes());
+        self.room.charge(bytes, principal);
+        for place in &self.wanting {
+            let waiter = self.all.get_mut(*place);
+            if let Some(waiter) = waiter.filter(|it| it.taken.is_below(self.taken_max)) {
+                waiter.taken.add(Taken { messages: 1, bytes });
+            }
+        }
+        let mut has_passed = false;
+        for key in keys.iter().filter(|_| !facts.is_exceptional()) {
+            if let Some(group) = self.groups.get_mut(key)
+                && (!group.is_scanned
+                    || !group.full.is_empty()
+                    || group.later.peek().is_some_and(|Reverse((after, _))| *after < position))
+            {
+                group.paths.insert(message.path.clone());
+                has_passed = true;
+            }
+        }
+        if has_passed {
+            let passed = self.passed.entry(message.path.clone()).or_default();
+            passed.push((position, passed.last().map_or(0, |it| it.1) + bytes));
+        }
+    }
+
+    /// The sessions that want the message at hand will not find it in the queue.
+    async fn note_overflows(&mut self, offered: &Offered<'_>) {
+        let wanting = self.wanting.iter().filter_map(|place| self.all.get(*place)?.of.session());
+        let mut sessions: Vec<SessionId> = wanting.map(Session::id).collect();
+        // The first new message names a disconnected session.
+        let is_first = offered.offer != Offer::Queued && self.overflow.messages == 0;
+        sessions.retain(|id| self.noted.insert(*id) || is_first);
+        let mut is_wanted = !self.wanting.is_empty();
+        for key in &offered.keys {
+            let Some(Group { full, noted, .. }) = self.groups.get_mut(key) else { continue };
+            let first = std::mem::replace(noted, full.len());
+            sessions.extend(full.iter().skip(first));
+            is_wanted |= !full.is_empty();
+        }
+        let is_new = is_wanted && offered.offer != Offer::Queued;
+        self.overflow.messages += u64::from(is_new);
+        let Subscribers { sessions: table, applied, .. } = self.subscribers;
+        for id in sessions {
+            if is_new && self.overflow.session.is_none() {
+                let absent = table.get(id).filter(|it| it.detached_at_ms().is_some());
+                self.overflow.session = absent.map(Session::id);
+            }
+            // A record covers the whole round. It reaches as far ahead as its session is behind, so a session that stays away
+            // needs ever fewer records.
+            if let Some(messaging) = table.messaging(id)
+                && messaging.overflows_until() < Some(*applied)
+            {
+                let behind = applied.saturating_sub(messaging.receipts().position.index.entry());
+                self.unrecorded.insert(id, applied + behind);
+            }
+            self.work += 1;
+            self.share_thread().await;
+        }
+    }
+}
+
+/// The room for the queue in a state.
+pub(super) fn room_of(view: &Machine) -> Room {
+    let other_bytes = view.state_bytes().saturating_sub(view.sessions().queue().bytes());
+    Room::new(view.configuration().state_limit(), other_bytes)
 }
