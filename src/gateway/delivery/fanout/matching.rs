@@ -6,7 +6,7 @@
 //! asks only the groups that are newer. Groups are found by the literal segments of their selectors,
 //! so neither idle sessions nor other branches cost an update anything.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::delivery::interest::Interest;
@@ -26,12 +26,21 @@ const SETS_MAX: usize = 16_384;
 /// The same for the groups in all these sets, 8 bytes each.
 const SET_MEMBERS_MAX: usize = 4 * 1024 * 1024;
 
+/// A new group with more selections is provisional: it is asked about every topic instead of being indexed. A session that
+/// subscribes again and again would otherwise have all its selections indexed each time.
+const INDEXED_SELECTIONS_MAX: usize = 16;
+/// A provisional group is indexed when it has been asked so often, or when so many newer ones are provisional.
+const PROVISIONAL_QUESTIONS_MAX: u32 = 32;
+const PROVISIONAL_GROUPS_MAX: usize = 16;
+
 /// The groups, by what they want, and what was found out about topics.
 #[derive(Debug, Default)]
 pub struct SubscriberIndex {
     interests: HashMap<GroupId, Arc<Interest>>,
     /// By what they have selected.
     selecting: ByPattern,
+    /// Those that are not in `selecting` yet, and how often each has been asked.
+    provisional: BTreeMap<GroupId, u32>,
     /// By what their topic notification listeners listen to.
     listening: ByPattern,
     topics: HashMap<TopicId, Memo>,
@@ -67,16 +76,38 @@ impl SubscriberIndex {
     pub fn add(&mut self, interest: &Arc<Interest>) -> GroupId {
         self.newest += 1;
         let group = GroupId(self.newest);
-        self.selecting.add(group, interest.wanted_keys());
         self.listening.add(group, interest.listened_keys());
         self.interests.insert(group, Arc::clone(interest));
+        if interest.selections_len() <= INDEXED_SELECTIONS_MAX {
+            self.index(group);
+        } else {
+            self.provisional.insert(group, 0);
+            if self.provisional.len() > PROVISIONAL_GROUPS_MAX
+                && let Some((oldest, _)) = self.provisional.pop_first()
+            {
+                self.index(oldest);
+            }
+        }
         group
+    }
+
+    fn index(&mut self, group: GroupId) {
+        if let Some(interest) = self.interests.get(&group) {
+            self.selecting.add(group, interest.wanted_keys());
+        }
+    }
+
+    /// Whether nothing has been spent on a group that would make it worth keeping without members.
+    pub(super) fn is_provisional(&self, group: GroupId) -> bool {
+        self.provisional.contains_key(&group)
     }
 
     /// Forgets a group.
     pub fn remove(&mut self, group: GroupId) {
         let Some(interest) = self.interests.remove(&group) else { return };
-        self.selecting.remove(group, interest.wanted_keys());
+        if self.provisional.remove(&group).is_none() {
+            self.selecting.remove(group, interest.wanted_keys());
+        }
         self.listening.remove(group, interest.listened_keys());
     }
 
@@ -134,8 +165,18 @@ impl SubscriberIndex {
     }
 
     /// Groups newer than `asked` that want the topic.
-    fn ask(&self, topic: &TopicInfo, asked: u64) -> Vec<GroupId> {
+    fn ask(&mut self, topic: &TopicInfo, asked: u64) -> Vec<GroupId> {
         let mut found = self.selecting.at(&topic.path, asked);
+        let mut due = Vec::new();
+        for (group, questions) in self.provisional.range_mut(GroupId(asked + 1)..) {
+            found.push(*group);
+            *questions += 1;
+            due.extend((*questions >= PROVISIONAL_QUESTIONS_MAX).then_some(*group));
+        }
+        for group in due {
+            self.provisional.remove(&group);
+            self.index(group);
+        }
         found.retain(|group| self.interests.get(group).is_some_and(|it| it.wants(topic)));
         found
     }
@@ -276,6 +317,30 @@ mod tests {
             let group = index.add(&interest);
             assert_eq!(*index.of(&topic(1, "a/4/199")), [group]);
         }
+    }
+
+    #[test]
+    fn a_session_that_keeps_subscribing_is_indexed_only_once_it_has_stopped() {
+        let selectors: Vec<_> = (0..200).map(|it| format!(">a/{it}")).collect();
+        let entries: Vec<_> = selectors.iter().map(|it| (true, it.as_str())).collect();
+        let mut index = SubscriberIndex::default();
+        let mut group = index.add(&interest(&entries[..100]));
+        for count in 101..=200 {
+            index.remove(group);
+            group = index.add(&interest(&entries[..count]));
+            assert_eq!(*index.of(&topic(1, "a/7")), [group]);
+            assert_eq!(index.selecting.0, SegmentTrie::default());
+        }
+        for number in 0..u64::from(PROVISIONAL_QUESTIONS_MAX) {
+            assert_eq!(*index.of(&topic(10 + number, &format!("a/{}", 10 + number))), [group]);
+        }
+        assert_eq!(index.selecting.at(&topic(2, "a/199").path, 0), [group]);
+        let others: Vec<_> =
+            (20..60).map(|count| index.add(&interest(&entries[..count]))).collect();
+        assert_eq!(index.provisional.len(), PROVISIONAL_GROUPS_MAX);
+        assert_eq!(index.of(&topic(3, "a/0")).len(), 1 + others.len());
+        others.into_iter().chain([group]).for_each(|group| index.remove(group));
+        assert!(index.provisional.is_empty() && index.selecting.0 == SegmentTrie::default());
     }
 
     #[test]

@@ -164,7 +164,7 @@ impl Fanout {
         if members.is_empty() {
             let bytes =
                 self.subscriber_index.interest(group).map_or(0, |interest| interest.bytes());
-            if bytes > EMPTY_GROUP_BYTES_MAX {
+            if bytes > EMPTY_GROUP_BYTES_MAX || self.subscriber_index.is_provisional(group) {
                 return self.drop_group(group);
             }
             self.empty_groups.insert(group);
