@@ -1,8 +1,8 @@
 //! The handle that the gateway, the console and the node use.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -27,6 +27,7 @@ use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::name::NodeName;
 use quorate_domain::outcome::Outcome;
+use quorate_domain::session::table::SessionTable;
 
 /// The identity of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +70,13 @@ impl Replication {
     #[must_use]
     pub fn shared_view(&self) -> Arc<Machine> {
         self.core.log_state.state.shared_view()
+    }
+
+    /// The sessions as they are now. They are kept until the next call, or until a snapshot replaces the state, because the
+    /// node may lack the memory for two sets of sessions.
+    #[must_use]
+    pub fn hold_sessions(&self) -> Weak<SessionTable> {
+        self.core.log_state.state.hold_sessions()
     }
 
     /// The state hash after an applied entry. It is remembered for the newest few thousand, and for some older ones.

@@ -4,7 +4,7 @@
 //! read afterwards looks new, although its client may have given up long ago. Clients with TLS or WebSocket cannot send CONNECT
 //! before the node has answered.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -28,16 +28,15 @@ pub(crate) struct Arrivals(Mutex<Option<Tick>>);
 #[derive(Debug)]
 struct Tick {
     at: Instant,
-    sessions: SessionTable,
+    sessions: Weak<SessionTable>,
 }
 
 impl Arrivals {
     pub(crate) async fn watch(self: Arc<Self>, context: Arc<GatewayContext>) {
         loop {
             let at = context.clock.now();
-            let sessions = context.replication.shared_view().sessions().clone();
-            let previous = self.lock().replace(Tick { at, sessions });
-            drop(previous);
+            let sessions = context.replication.hold_sessions();
+            *self.lock() = Some(Tick { at, sessions });
             let mut due = at + TICK_INTERVAL;
             while context.clock.now() < due {
                 let since = context.clock.now();
@@ -52,8 +51,10 @@ impl Arrivals {
     /// The arrival of a CONNECT that is read now.
     pub(crate) fn of(&self, context: &GatewayContext, client_id: &str) -> Arrival {
         let now = context.clock.now();
-        if let Some(tick) = self.lock().as_ref().filter(|tick| now > tick.at + GAP_MAX) {
-            return Arrival::new(&tick.sessions, client_id, now);
+        if let Some(tick) = self.lock().as_ref().filter(|tick| now > tick.at + GAP_MAX)
+            && let Some(sessions) = tick.sessions.upgrade()
+        {
+            return Arrival::new(&sessions, client_id, now);
         }
         Arrival::new(context.replication.shared_view().sessions(), client_id, now + ABANDONED_AFTER)
     }

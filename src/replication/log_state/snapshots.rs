@@ -314,7 +314,7 @@ impl AppliedLog {
     fn load_in_place(&self, reader: &SnapshotReader) {
         let SnapshotHead { index, term, ref meta, .. } = *reader.head();
         let mut state = self.state.lock();
-        state.machine = Machine::default();
+        state.set_machine(Machine::default());
         let readable =
             |machine| self.check_level(&machine).map(|()| machine).map_err(io::Error::other);
         let machine = restore(reader).and_then(readable).unwrap_or_else(|error| {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::log_state::shrinkage::{Peak, StateSize};
 use quorate_domain::command::entry::Payload;
 use quorate_domain::id::NodeId;
 use quorate_domain::machine::{Applied, Machine};
+use quorate_domain::session::table::SessionTable;
 use quorate_runtime::clock::Clock;
 
 /// Entries whose state hash is remembered.
@@ -66,6 +67,8 @@ pub(crate) struct State {
     pub(super) requested_snapshot: Option<u64>,
     /// A clone of the machine that readers share until the state may change.
     shared: Option<Arc<Machine>>,
+    /// The sessions of a recent state, to which a reader has a weak pointer.
+    held_sessions: Option<Arc<SessionTable>>,
 }
 
 /// The time for which the thread has applied commands without yielding. No result depends on it.
@@ -124,8 +127,14 @@ impl State {
     pub(crate) fn resync(&mut self, machine: Machine) {
         self.hashes = Hashes::default();
         self.hashes.push(machine.applied(), machine.hash());
-        self.machine = machine;
+        self.set_machine(machine);
         self.resyncs += 1;
+    }
+
+    /// Replaces the machine by one that shares no memory with it.
+    pub(super) fn set_machine(&mut self, machine: Machine) {
+        self.held_sessions = None;
+        self.machine = machine;
     }
 
     /// Replaces everything by the content of a snapshot.
@@ -133,7 +142,7 @@ impl State {
         self.hashes = Hashes::default();
         self.hashes.push(last.index, machine.hash());
         self.peak = Peak::of(machine.state_bytes());
-        self.machine = machine;
+        self.set_machine(machine);
         self.last = Some(last);
         self.meta = meta;
     }
@@ -190,6 +199,17 @@ impl AppliedState {
         let mut state = self.lock_to_read();
         let State { machine, shared, .. } = &mut *state;
         Arc::clone(shared.get_or_insert_with(|| Arc::new(machine.clone())))
+    }
+
+    pub(crate) fn hold_sessions(&self) -> Weak<SessionTable> {
+        let mut state = self.lock_to_read();
+        let sessions = Arc::new(state.machine.sessions().clone());
+        let held = Arc::downgrade(&sessions);
+        let former = state.held_sessions.replace(sessions);
+        // What only the former sessions hold is freed without the lock.
+        drop(state);
+        drop(former);
+        held
     }
 
     /// The newest applied entry.
@@ -294,6 +314,16 @@ mod tests {
         assert_eq!((first.applied(), state.shared_view().applied()), (0, 1));
         state.lock().resync(Machine::new());
         assert_eq!(state.shared_view().applied(), 0);
+    }
+
+    #[test]
+    fn held_sessions_do_not_outlast_their_state() {
+        let state = AppliedState::default();
+        let (first, second) = (state.hold_sessions(), state.hold_sessions());
+        state.lock().machine.apply(1, &Payload::default());
+        assert_eq!((first.strong_count(), second.strong_count()), (0, 1));
+        state.lock().replace(Machine::new(), EntryId { term: 1, index: 9 }, Bytes::new());
+        assert_eq!(second.strong_count(), 0);
     }
 
     #[tokio::test]
