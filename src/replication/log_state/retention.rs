@@ -46,7 +46,7 @@ impl Default for Retention {
     fn default() -> Self {
         Self {
             segment_bytes: 64 << 20,
-            snapshot_every_bytes: 512 << 20,
+            snapshot_every_bytes: 2 << 30,
             retain_bytes: 2 << 30,
             retain_age: Duration::from_secs(24 * 3600),
             scrub_interval: Duration::from_secs(24 * 3600),

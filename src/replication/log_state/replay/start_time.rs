@@ -16,6 +16,8 @@ const START_TIME_MAX: Duration = Duration::from_millis(1_500);
 /// Assumed time to load a topic, and a byte of the state.
 const LOAD_NS_PER_TOPIC: u64 = 800;
 const LOAD_NS_PER_BYTE: u64 = 1;
+/// The same for a session, besides its bytes. Most of it goes to the indexes, which a snapshot does not contain.
+const LOAD_NS_PER_SESSION: u64 = 6_000;
 /// The replay may always take this part of the load's time: a snapshot cannot shorten such a start by much.
 const REPLAY_PART_MIN: u32 = 2;
 /// A snapshot for the start follows at least this part of the last one's length in commands, which bounds the write
@@ -23,7 +25,7 @@ const REPLAY_PART_MIN: u32 = 2;
 const LOG_PART_MIN: u64 = 4;
 /// and at least this length.
 const LOG_BYTES_MIN: u64 = 16 << 20;
-/// A snapshot is written in about the time that it takes to load. Any further time is spent waiting for a core or for the
+/// Any time beyond the estimate for writing a snapshot is spent waiting for a core or for the
 /// disk, which the writes of clients need too. In a cluster, the pause after the snapshot is longer by so many times that
 /// waiting, since other members serve while this one starts. The start of a single node is an outage, so it comes first.
 const PAUSE_PER_WAITING: u32 = 8;
@@ -48,6 +50,12 @@ pub(crate) struct ReplayBacklog {
 
 /// The estimated time to load a snapshot of this state.
 pub(crate) fn load_time(machine: &Machine) -> Duration {
+    let of_sessions = (machine.sessions().len() as u64).saturating_mul(LOAD_NS_PER_SESSION);
+    write_time(machine) + Duration::from_nanos(of_sessions)
+}
+
+/// The estimated time to write it on an idle machine.
+fn write_time(machine: &Machine) -> Duration {
     let of_topics = (machine.topics().len() as u64).saturating_mul(LOAD_NS_PER_TOPIC);
     let of_bytes = machine.state_bytes().saturating_mul(LOAD_NS_PER_BYTE);
     Duration::from_nanos(of_topics.saturating_add(of_bytes))
@@ -55,13 +63,13 @@ pub(crate) fn load_time(machine: &Machine) -> Duration {
 
 /// The pause after a snapshot of this state, whose writing `took` so long.
 pub(crate) fn pause_after(machine: &Machine, took: Duration) -> Duration {
-    pause(took, load_time(machine), machine.configuration().members().len())
+    pause(took, write_time(machine), machine.configuration().members().len())
 }
 
-fn pause(took: Duration, load: Duration, members: usize) -> Duration {
+fn pause(took: Duration, idle: Duration, members: usize) -> Duration {
     match members {
         0 | 1 => took,
-        _ => took + took.saturating_sub(load) * PAUSE_PER_WAITING,
+        _ => took + took.saturating_sub(idle) * PAUSE_PER_WAITING,
     }
 }
 

@@ -307,7 +307,7 @@ settings! { written;
         /// The node takes a snapshot when the log has grown by this amount since the last snapshot, or by four times
         /// the size of that snapshot, whichever comes first.
         #[see = "docs/operate/data-directory.md#automatic-snapshots"]
-        snapshot_bytes: u64 = (512 << 20).max(segment_bytes), from segment_bytes => 1 << 50;
+        snapshot_bytes: u64 = (2 << 30).max(segment_bytes), from segment_bytes => 1 << 50;
         /// How often the log and the snapshots are checked for corruption and repaired.
         scrub_interval: Duration = Duration::from_secs(24 * 3600),
             from Duration::from_secs(60) => Duration::from_secs(365 * 24 * 3600);
