@@ -245,6 +245,9 @@ pub(super) fn removed(
     Ok(ExitCode::DONE)
 }
 
+/// A longer listing is printed in parts, each with its own column widths, so that its memory is bounded.
+const ITEMS_AT_ONCE: usize = 10_000;
+
 /// How items are listed: a JSON object for each, or a table of them.
 pub(super) struct Listing<T> {
     /// The headings of the table.
@@ -276,12 +279,21 @@ impl<T> Listing<T> {
         read: impl AsyncFn(Option<P>) -> Result<(Vec<T>, Option<P>), RequestError>,
         as_json: bool,
     ) -> anyhow::Result<ExitCode> {
-        let (mut items, mut after) = (Vec::new(), None);
+        let (mut items, mut after, mut has_heads) = (Vec::new(), None, false);
         loop {
             let (page, next) = read(after).await?;
             items.extend(page);
+            if next.is_none() || items.len() >= ITEMS_AT_ONCE {
+                let items = std::mem::take(&mut items);
+                if std::mem::replace(&mut has_heads, true) && !as_json {
+                    let rows: Vec<_> = items.iter().map(self.row).collect();
+                    lines(table(self.heads, &rows).split_once('\n').map_or("", |it| it.1));
+                } else {
+                    self.print(&items, as_json);
+                }
+            }
             if next.is_none() {
-                return Ok(self.print(&items, as_json));
+                return Ok(ExitCode::DONE);
             }
             after = next;
         }

@@ -24,7 +24,11 @@ impl Replication {
         let Some(mut after) = machine.unqueued_after() else { return true };
         let mut journal = self.cluster_journal_reader();
         let mut messages = Vec::new();
-        let is_wanted = machine.recent_filter();
+        // Both this and the queueing visit all sessions.
+        let (supervisor, state) = (&self.core.log_state.supervisor, Box::new(machine.clone()));
+        let filter = move || (state.recent_filter(), state);
+        let Ok(found) = supervisor.blocking("recent messages", filter).await else { return false };
+        let (is_wanted, mut state) = found;
         while after < Position::end_of_entry(machine.applied()) {
             let blocks = match journal.after(after, BLOCKS_PER_READ).await {
                 Read::Blocks(blocks) => blocks,
@@ -42,8 +46,11 @@ impl Replication {
             after = Position::end_of_entry(last.entry);
             tokio::task::yield_now().await;
         }
-        machine.queue_recent(messages);
-        true
+        let queue = move || {
+            state.queue_recent(messages);
+            state
+        };
+        supervisor.blocking("recent messages", queue).await.map(|state| *machine = *state).is_ok()
     }
 
     /// The messages that precede a state in its snapshot, as `head` then announces. It announces nothing if no session waits,

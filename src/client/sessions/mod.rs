@@ -137,22 +137,23 @@ impl Client {
     /// Returns a [`RequestError`] if the request fails. The error code is `InvalidFilter` (214) if the filter is
     /// invalid.
     pub async fn sessions_where(&self, filter: &str) -> Result<Vec<SessionId>, RequestError> {
-        let (found, _) = self.list_sessions(filter, Level::Linearizable).await?;
-        let found = found.into_iter().map(|session| session.info.session);
-        Ok(found.filter(|session| *session != self.session()).collect())
+        let (found, _) =
+            self.list_sessions(filter, Level::Linearizable, |it| it.info.session).await?;
+        Ok(found.into_iter().filter(|session| *session != self.session()).collect())
     }
 
-    /// All pages of the sessions that a filter matches.
-    async fn list_sessions(
+    /// The `part` of each session that a filter matches, from all pages.
+    async fn list_sessions<T>(
         &self,
         filter: &str,
         level: Level,
-    ) -> Result<(Vec<ListedSession>, Listing), RequestError> {
+        part: fn(ListedSession) -> T,
+    ) -> Result<(Vec<T>, Listing), RequestError> {
         let (mut listed, mut after, mut listing) = (Vec::new(), None, Listing::default());
         loop {
             let page = SessionPage { after, filter: Some(filter.to_owned()), selected: None };
             let (sessions, next, index) = self.session_page(page, level.into()).await?;
-            listed.extend(sessions);
+            listed.extend(sessions.into_iter().map(part));
             listing.pages.push((next.unwrap_or(SessionId(u64::MAX)), index));
             if next.is_none() {
                 return Ok((listed, listing));
@@ -185,7 +186,7 @@ impl Client {
         &self,
         filter: &str,
     ) -> Result<(Vec<ListedSession>, SessionWatch), RequestError> {
-        let (listed, listing) = self.list_sessions(filter, Level::Local).await?;
+        let (listed, listing) = self.list_sessions(filter, Level::Local, |it| it).await?;
         let first = listing.pages.iter().map(|(_, index)| *index).min().unwrap_or_default();
         let watch = self.session_events(filter, Position::end_of_entry(first.entry()));
         Ok((listed, SessionWatch { listing, ..watch }))

@@ -228,9 +228,10 @@ pub(crate) async fn recipients(
 /// The connected sessions that a filter selects; none if there are more than `max`.
 fn connected(view: &Machine, filter: &SessionFilter, max: usize) -> Option<Vec<SessionId>> {
     let members = view.configuration().members();
-    let connected = view.sessions().iter().filter(|one| one.state() == SessionState::Active);
+    let connected = members.iter().flat_map(|(node, _)| view.sessions_hosted_by(node));
     let selected = connected.filter(|one| filter.matches(&FilteredSession::of(one, members)));
-    let selected: Vec<_> = selected.map(Session::id).take(max + 1).collect();
+    let mut selected: Vec<_> = selected.map(Session::id).take(max + 1).collect();
+    selected.sort_unstable();
     (selected.len() <= max).then_some(selected)
 }
 
@@ -238,25 +239,29 @@ fn connected(view: &Machine, filter: &SessionFilter, max: usize) -> Option<Vec<S
 mod tests {
     use super::*;
     use quorate_domain::command::entry::{Payload, Proposal};
-    use quorate_domain::command::{Command, DetachSession, OpenSession};
+    use quorate_domain::command::{AddMember, Command, DetachSession, OpenSession};
     use quorate_domain::id::{NodeId, Origin};
 
     #[test]
     fn a_filter_selects_a_bounded_number_of_sessions() {
+        let entry = |commands: Vec<Command>| {
+            let proposal =
+                |one: &Command| Proposal { origin: Origin::default(), command: one.encode() };
+            Payload { proposals: commands.iter().map(proposal).collect(), ..Payload::default() }
+        };
+        let member = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
+        let mut view = Machine::new();
+        view.apply(1, &entry(vec![Command::AddMember(member)]));
+        let (node, _) = view.configuration().members().iter().next().unwrap();
         let open = |id| {
             Command::OpenSession(OpenSession {
                 principal: "ann".to_owned(),
                 reconnect_timeout_ms: 60_000,
-                ..OpenSession::plain(SessionId(id), NodeId(1), 1)
+                ..OpenSession::plain(SessionId(id), node, 1)
             })
         };
         let detach = Command::DetachSession(DetachSession { session: SessionId(2), epoch: 1 });
-        let commands = (1..=4).map(open).chain([detach]);
-        let proposals =
-            commands.map(|one| Proposal { origin: Origin::default(), command: one.encode() });
-        let payload = Payload { log_time_ms: 0, wall_time_ms: 0, proposals: proposals.collect() };
-        let mut view = Machine::new();
-        view.apply(1, &payload);
+        view.apply(2, &entry((1..=4).map(open).chain([detach]).collect()));
         let filter = SessionFilter::parse("all").unwrap();
         assert_eq!(connected(&view, &filter, 3).unwrap(), [1, 3, 4].map(SessionId));
         assert_eq!(connected(&view, &filter, 2), None);

@@ -10,6 +10,8 @@ import { disconnections } from './disconnections.mjs';
 import { session } from './session.mjs';
 
 const REFRESH_MS = 5000;
+/** A search that has read many pages of a large fleet rests so many times as long before it is refreshed. */
+const REST_PER_SEARCH = 10;
 /** Sessions that one command may name. */
 const COMMAND_SESSIONS_MAX = 1000;
 /** A search reads further pages of the server until it has found this many sessions. */
@@ -30,6 +32,7 @@ export function sessions({ read, command, me }) {
   /** @type {ReturnType<typeof session> | undefined} */
   let opened;
   let loads = 0;
+  let restsUntil = 0;
   const past = disconnections(read);
 
   /** @param {Answer.Listed} one */
@@ -92,7 +95,9 @@ export function sessions({ read, command, me }) {
   async function load() {
     if (opened) return;
     loads += 1;
+    const began = Date.now();
     await Promise.all([find(parameters).catch(into(problem)), past.show(parameters.text ?? '')]);
+    restsUntil = began + REST_PER_SEARCH * (Date.now() - began);
     loads -= 1;
   }
 
@@ -142,7 +147,7 @@ export function sessions({ read, command, me }) {
     opened?.check(topic);
   }
 
-  const timer = setInterval(() => loads || document.hidden || load(), REFRESH_MS);
+  const timer = setInterval(() => loads || document.hidden || Date.now() < restsUntil || load(), REFRESH_MS);
   return {
     element: article('Sessions', overview, single),
     update(now) {
