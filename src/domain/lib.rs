@@ -22,7 +22,7 @@
 //! | `topic` | paths, specifications, values, the topic tree |
 //! | `outcome` | the answers to commands |
 //! | `node`, `work` | names, addresses, members, feature levels; the work that a command may still do |
-//! | `hash`, `id`, `limits`, `reader` | the state hash, identifiers, limits, the text reader |
+//! | `hash`, `id`, `limits`, `reader`, `small_map` | the state hash, identifiers, limits, the text reader, a compact map |
 //!
 //! The types that clients use too are in `quorate-model`, and are re-exported here under the same paths.
 
@@ -43,6 +43,7 @@ pub mod removal;
 pub mod security;
 pub mod selector;
 pub mod session;
+mod small_map;
 pub mod topic;
 pub mod trees;
 pub mod views;

@@ -28,7 +28,7 @@ pub(crate) const KEPT_IN_CRATE: &[(&str, &str)] =
 /// The floors of `src/domain` and `src/model`, from the lowest. Product code may name its own room and the rooms on
 /// lower floors; tests may name all.
 pub(crate) const FLOORS: &[&[&str]] = &[
-    &["hash", "id", "limits", "reader"],
+    &["hash", "id", "limits", "reader", "small_map"],
     &["node", "work"],
     &["outcome"],
     &["topic"],

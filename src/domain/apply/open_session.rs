@@ -16,6 +16,7 @@ use crate::effect::{Effect, SessionChange};
 use crate::id::{Index, NodeId, SessionId};
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
+use crate::session::estimates::Estimates;
 use crate::session::profile::{CLIENT_ADDRESS, CLIENT_ID, Profile};
 use crate::session::record::{Host, Session};
 use crate::session::table::SessionTable;
@@ -197,6 +198,7 @@ impl OpenSession {
         self.roles.dedup();
         let seen = self.seen;
         let mut session = self.into_session(context.index);
+        session.estimates = Estimates::of(context.rules.sessions_follow_memory);
         session
             .profile()
             .check_limits(&configuration.security().store().list_properties(), |_| true)?;
@@ -228,6 +230,7 @@ impl OpenSession {
             // After its limits were checked: clients have the same room for properties as before.
             session.set_start_time(context.wall_time_ms);
         }
+        sessions.share_roles(&mut session);
         session.set_rights_since(configuration.sight_version());
         replace_former(&session, seen, topics, sessions, context, effects)?;
         let epoch = session.epoch();

@@ -175,7 +175,7 @@ mod tests {
             let Reauthenticate { properties, .. } = shown(principal, given);
             let shown = Reauthenticate { properties: granted(properties), ..shown(principal, &[]) };
             assert_eq!(fixture.cluster(Command::Reauthenticate(shown)).0, Outcome::Done);
-            fixture.machine.session(ONE).unwrap().properties().clone()
+            fixture.machine.session(ONE).unwrap().properties().to_map()
         };
         let own = show(&mut fixture, "ann", &[]);
         let given = show(&mut fixture, "boss", &[("Team", "gold"), ("Floor", "5")]);
@@ -195,7 +195,7 @@ mod tests {
         let sessions = fixture.machine.sessions();
         let session = sessions.get(ONE).unwrap();
         assert_eq!((session.principal(), session.roles()), ("eve", &["CLIENT".to_owned()][..]));
-        assert_eq!(session.properties()["$Principal"], "eve");
+        assert_eq!(session.properties().get("$Principal"), Some("eve"));
         assert_ne!(session.role_version(), version, "what was checked before is void");
         assert_eq!((sessions.usage_of("eve").sessions, sessions.check()), (1, Ok(())));
         let expired = |at_ms| fixture.machine.sessions().with_expired_credentials(at_ms).count();

@@ -296,6 +296,9 @@ impl Subscribe {
             effects.push(Effect::selections(session, change));
         }
         sessions.set_messaging(session, after, Some(name));
+        if selects {
+            sessions.share_subscription(session, name);
+        }
         Ok(Outcome::Done)
     }
 }

@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::id::SessionId;
 use crate::legacy::fixed_shares;
 use crate::limits::{ClientClass, FairShare};
+use crate::session::estimates::Estimates;
 use crate::session::table::Allowance;
 
 impl Machine {
@@ -20,6 +21,11 @@ impl Machine {
             let store = self.configuration.security().store();
             self.sessions.set_shares(Some(fixed_shares(store)));
         }
+    }
+
+    /// The figures by which sessions are counted at the present feature level.
+    pub(super) fn session_estimates(&self) -> Estimates {
+        Estimates::of(self.configuration.rules().sessions_follow_memory)
     }
 
     /// Whether a session belongs to an end user.

@@ -128,6 +128,7 @@ impl Machine {
         if security != former {
             let level = self.configuration.feature_level().max(security.feature_level());
             self.configuration.restore_feature_level(level);
+            self.sessions.recount(self.session_estimates());
             self.end_sessions(|session| security.has_dismissed(&former, session.principal()));
             self.configuration.restore_security(security);
             if self.configuration.rules().authors_have_present_roles {

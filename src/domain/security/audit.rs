@@ -101,7 +101,7 @@ pub struct AuditNote {
 impl AuditNote {
     /// The note of one act of a session, with its principal and address.
     pub(crate) fn of(session: &Session, act: AuditAct, text: String) -> Self {
-        let address = session.properties().get(CLIENT_ADDRESS).cloned().unwrap_or_default();
+        let address = session.properties().get(CLIENT_ADDRESS).unwrap_or_default().to_owned();
         Self { act, principal: session.principal().to_owned(), address, text, count: 1 }
     }
 }

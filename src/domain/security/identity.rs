@@ -13,6 +13,7 @@ use super::template::{PathTemplate, TemplateSegment};
 use crate::limits::{LIST_ELEMENTS_MAX, PATH_BYTES_MAX};
 use crate::session::lists::list_elements;
 use crate::session::profile::{GRANTED, Profile};
+use crate::session::properties;
 
 /// Everything that decides what a client may do, apart from the rules.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +30,7 @@ enum Properties<'a> {
     /// Credentials have given all of them.
     Granted(&'a BTreeMap<String, String>),
     /// The client may have chosen those that [`GRANTED`] does not list.
-    OfSession(&'a BTreeMap<String, String>),
+    OfSession(&'a properties::Properties),
 }
 
 /// Why a template gives no path to an identity.
@@ -79,15 +80,15 @@ impl<'a> Identity<'a> {
 
     /// The value of a property that its credentials have given it. Fixed properties such as `$ClientId` never count.
     fn property(self, key: &str) -> Option<&'a str> {
-        let properties = match self.properties {
+        match self.properties {
+            _ if key.starts_with('$') => None,
             Properties::Unknown => None,
-            Properties::Granted(properties) => Some(properties),
+            Properties::Granted(properties) => properties.get(key).map(String::as_str),
             Properties::OfSession(properties) => {
                 let mut granted = properties.get(GRANTED)?.split(' ');
-                granted.any(|listed| listed == key).then_some(properties)
+                properties.get(granted.find(|listed| *listed == key)?)
             }
-        };
-        properties.filter(|_| !key.starts_with('$'))?.get(key).map(String::as_str)
+        }
     }
 }
 
@@ -202,8 +203,7 @@ impl SecurityStore {
 /// Whether two profiles have the same permissions under any rules.
 #[must_use]
 pub fn is_same_identity(before: &Profile, now: &Profile) -> bool {
-    let is_same =
-        |key: &String| Identity::of(before).property(key) == Identity::of(now).property(key);
+    let is_same = |key: &str| Identity::of(before).property(key) == Identity::of(now).property(key);
     before.roles == now.roles
         && before.principal == now.principal
         && before.properties.keys().chain(now.properties.keys()).all(is_same)

@@ -1,5 +1,7 @@
 //! The entries of one scope of selections, and the sums over them.
 
+use std::sync::Arc;
+
 use super::{SegmentIndex, Selector};
 use crate::hash::{ItemKind, ItemSum, digest, item};
 
@@ -17,11 +19,13 @@ pub struct Selection {
     pub selector: Selector,
 }
 
-/// The entries of one scope, with the sums that a change of another scope needs.
+/// The entries of one scope. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Scope {
-    pub(super) sums: Sums,
-    pub(super) entries: Vec<Selection>,
+pub(super) enum Scope {
+    /// Each named subscription has such a scope, which needs no allocation.
+    One(Selection),
+    /// At least two, with the sums that a change of another scope needs.
+    Several(Arc<(Sums, Vec<Selection>)>),
 }
 
 /// Sums over entries, so that they need not be visited.
@@ -36,32 +40,66 @@ pub(super) struct Sums {
 }
 
 impl Scope {
-    pub(super) fn new(name: &str, room: usize) -> Self {
-        let hash = ItemSum::from_iter([digest(name.as_bytes())]);
-        let sums = Sums { bytes: SCOPE_BYTES + name.len(), hash, ..Sums::default() };
-        Self { entries: Vec::with_capacity(room), sums }
+    /// `None` without entries.
+    pub(super) fn new(name: &str, entries: Vec<Selection>) -> Option<Self> {
+        match <[Selection; 1]>::try_from(entries) {
+            Ok([only]) => Some(Self::One(only)),
+            Err(entries) if entries.is_empty() => None,
+            Err(entries) => Some(Self::Several(Arc::new((Sums::of(name, &entries), entries)))),
+        }
+    }
+
+    pub(super) fn entries(&self) -> &[Selection] {
+        match self {
+            Self::One(only) => std::slice::from_ref(only),
+            Self::Several(several) => &several.1,
+        }
+    }
+
+    pub(super) fn sums(&self, name: &str) -> Sums {
+        match self {
+            Self::One(_) => Sums::of(name, self.entries()),
+            Self::Several(several) => several.0,
+        }
     }
 
     /// What is known of the first segments of all paths that it selects.
     pub(super) fn segments(&self) -> Vec<Option<&str>> {
-        match self.entries.as_slice() {
-            [only] => only.selector.literal_segments(SegmentIndex::SEGMENTS),
-            _ => Vec::new(),
+        match self {
+            Self::One(only) => only.selector.literal_segments(SegmentIndex::SEGMENTS),
+            Self::Several(_) => Vec::new(),
         }
     }
 
-    pub(super) fn push(&mut self, entry: Selection) {
-        let (sums, selector) = (&mut self.sums, &entry.selector);
-        sums.entries += 1;
-        sums.compiled_bytes += selector.compiled_bytes();
-        sums.bytes += ENTRY_BYTES + selector.bytes();
-        let words = [sums.hash.value(), selector.digest(), u64::from(entry.select)];
-        sums.hash = ItemSum::from_iter([item(ItemKind::Scope, words)]);
-        self.entries.push(entry);
+    pub(super) fn with(self, name: &str, entry: Selection) -> Self {
+        let sums = self.sums(name).with(&entry);
+        let mut entries = match self {
+            Self::One(only) => vec![only],
+            Self::Several(several) => Arc::unwrap_or_clone(several).1,
+        };
+        entries.push(entry);
+        Self::Several(Arc::new((sums, entries)))
     }
 }
 
 impl Sums {
+    fn of(name: &str, entries: &[Selection]) -> Self {
+        let hash = ItemSum::from_iter([digest(name.as_bytes())]);
+        let empty = Self { bytes: SCOPE_BYTES + name.len(), hash, ..Self::default() };
+        entries.iter().fold(empty, Self::with)
+    }
+
+    /// The sums of a scope with a further entry.
+    fn with(self, Selection { select, selector }: &Selection) -> Self {
+        let words = [self.hash.value(), selector.digest(), u64::from(*select)];
+        Self {
+            entries: self.entries + 1,
+            compiled_bytes: self.compiled_bytes + selector.compiled_bytes(),
+            bytes: self.bytes + ENTRY_BYTES + selector.bytes(),
+            hash: ItemSum::from_iter([item(ItemKind::Scope, words)]),
+        }
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         self.entries += other.entries;
         self.compiled_bytes += other.compiled_bytes;

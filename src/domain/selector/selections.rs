@@ -6,12 +6,10 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
-
 use super::scope::{Scope, Sums};
 use super::{ScopeChange, SegmentIndex, Selection, SelectionsError, Selector};
 use crate::limits;
+use crate::small_map::SmallMap;
 use crate::topic::path::TopicPath;
 use crate::work::Work;
 
@@ -23,9 +21,9 @@ pub struct Selections {
     /// The sums over all scopes. The first field, so that a comparison rarely needs more.
     sums: Sums,
     /// No scope is empty, none begins with a deselect entry.
-    scopes: OrdMap<Arc<str>, Arc<Scope>>,
+    scopes: SmallMap<Arc<str>, Scope>,
     /// The names of the scopes, exactly if there are [many](Self::are_many) entries.
-    index: Option<SegmentIndex>,
+    index: Option<Box<SegmentIndex>>,
 }
 
 impl Selections {
@@ -119,26 +117,24 @@ impl Selections {
     fn with(&self, scope: &str, entries: Vec<Selection>) -> Self {
         let mut next = self.clone();
         next.remove(scope);
-        if !entries.is_empty() {
-            let mut after = Scope::new(scope, entries.len());
-            entries.into_iter().for_each(|entry| after.push(entry));
-            next.insert(scope, after);
+        if let Some(after) = Scope::new(scope, entries) {
+            next.insert(scope.into(), after);
         }
         next.update_index();
         next
     }
 
-    fn insert(&mut self, name: &str, scope: Scope) {
-        self.sums.add(scope.sums);
+    fn insert(&mut self, name: Arc<str>, scope: Scope) {
+        self.sums.add(scope.sums(&name));
         if let Some(index) = &mut self.index {
-            index.insert(name, scope.segments());
+            index.insert(&name, scope.segments());
         }
-        self.scopes.insert(name.into(), Arc::new(scope));
+        self.scopes.insert(name, scope);
     }
 
-    fn remove(&mut self, name: &str) -> Option<Arc<Scope>> {
+    fn remove(&mut self, name: &str) -> Option<Scope> {
         let scope = self.scopes.remove(name)?;
-        self.sums.remove(scope.sums);
+        self.sums.remove(scope.sums(name));
         if let Some(index) = &mut self.index {
             index.remove(name, scope.segments());
         }
@@ -150,8 +146,8 @@ impl Selections {
         if !self.are_many() {
             self.index = None;
         } else if self.index.is_none() {
-            let index = self.index.insert(SegmentIndex::default());
-            for (name, scope) in &self.scopes {
+            let index = self.index.insert(Box::default());
+            for (name, scope) in self.scopes.iter() {
                 index.insert(name, scope.segments());
             }
         }
@@ -166,7 +162,25 @@ impl Selections {
     /// The entries of a scope, in order; none if there is no such scope.
     #[must_use]
     pub fn entries(&self, scope: &str) -> &[Selection] {
-        self.scopes.get(scope).map_or(&[], |scope| scope.entries.as_slice())
+        self.scopes.get(scope).map_or(&[], Scope::entries)
+    }
+
+    /// The name of a scope and its first selector, for other selections to share.
+    pub(crate) fn first_of(&self, scope: &str) -> Option<(&Arc<str>, &Selector)> {
+        let (name, scope) = self.scopes.get_key_value(scope)?;
+        Some((name, &scope.entries().first()?.selector))
+    }
+
+    /// Frees the memory of a scope if `other` has the same one.
+    pub(crate) fn share_scope(&mut self, name: &str, other: &Self) {
+        if let Some((name, same)) = other.scopes.get_key_value(name)
+            && self
+                .scopes
+                .get(name)
+                .is_some_and(|it| it == same && it.sums(name) == same.sums(name))
+        {
+            self.scopes.insert(Arc::clone(name), same.clone());
+        }
     }
 
     /// Puts back an entry of saved selections, in the order that [`Self::scopes`] gives. Unlike
@@ -177,19 +191,20 @@ impl Selections {
     /// [`SelectionsError`] when the scope's name or the number of entries is not legal.
     pub fn restore(
         &mut self,
-        scope: &str,
+        scope: impl Into<Arc<str>>,
         select: bool,
         selector: Selector,
     ) -> Result<(), SelectionsError> {
-        check_scope(scope)?;
+        let scope = scope.into();
+        check_scope(&scope)?;
         if self.len() == limits::SUBSCRIPTIONS_MAX {
             return Err(SelectionsError::TooMany);
         }
-        let mut entries = match self.remove(scope) {
-            Some(before) => Arc::unwrap_or_clone(before),
-            None => Scope::new(scope, 1),
+        let entry = Selection { select, selector };
+        let entries = match self.remove(&scope) {
+            Some(before) => before.with(&scope, entry),
+            None => Scope::One(entry),
         };
-        entries.push(Selection { select, selector });
         self.insert(scope, entries);
         self.update_index();
         Ok(())
@@ -209,21 +224,21 @@ impl Selections {
             deciding.is_some_and(|entry| entry.select)
         };
         match &self.index {
-            None => self.scopes.values().any(|scope| selects(&scope.entries)),
+            None => self.scopes.iter().any(|(_, scope)| selects(scope.entries())),
             Some(index) => index.candidates(path).any(|name| selects(self.entries(name))),
         }
     }
 
     /// The most work that [`Self::matches`] takes for this path.
     pub(crate) fn work(&self, path: &TopicPath) -> usize {
-        let entries = self.scopes.values().flat_map(|scope| &scope.entries);
+        let entries = self.scopes.iter().flat_map(|(_, scope)| scope.entries());
         entries.map(|entry| entry.selector.work(path)).fold(0, usize::saturating_add)
     }
 
     /// Nothing is selected.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.scopes.is_empty()
+        self.len() == 0
     }
 
     /// Entries over all scopes.
@@ -262,16 +277,12 @@ impl Selections {
     /// select and `other` does not is selected by one of them. The cost is proportional to the
     /// difference.
     pub fn entries_unlike(&self, other: &Self) -> impl Iterator<Item = &Selection> {
-        let unlike = self.scopes.diff(&other.scopes).filter_map(|difference| match difference {
-            DiffItem::Remove(_, scope) | DiffItem::Update { old: (_, scope), .. } => Some(scope),
-            DiffItem::Add(..) => None,
-        });
-        unlike.flat_map(|scope| &scope.entries)
+        self.scopes.values_unlike(&other.scopes).into_iter().flat_map(Scope::entries)
     }
 
     /// The scopes in order of their names, each with its entries in order.
     pub fn scopes(&self) -> impl Iterator<Item = (&str, &[Selection])> {
-        self.scopes.iter().map(|(name, scope)| (&**name, scope.entries.as_slice()))
+        self.scopes.iter().map(|(name, scope)| (&**name, scope.entries()))
     }
 }
 

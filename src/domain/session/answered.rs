@@ -17,13 +17,25 @@ const ANSWER_BYTES: usize = 32;
 /// Estimated additional memory of an answer with details, in bytes, without its path.
 const DETAIL_BYTES: usize = 64;
 
+/// The most answers in a list, which each clone of a session copies.
+const LISTED_MAX: usize = 16;
+
 /// A session's last request number and the newest answers, without a gap up to it.
 #[derive(Debug, Clone, Default)]
 pub struct AnsweredRing {
     last: u64,
-    answers: Vector<Answer>,
+    answers: Answers,
     /// Estimated memory of the answers' details, in bytes.
     detail_bytes: usize,
+}
+
+/// Answers, oldest first.
+#[derive(Debug, Clone)]
+enum Answers {
+    /// Most sessions have a few, and the smallest chunk of a vector would take 1.5 KiB.
+    Listed(Vec<Answer>),
+    /// More than half of [`LISTED_MAX`].
+    Chunked(Box<Vector<Answer>>),
 }
 
 /// One kept answer. Its request number is its place in the ring.
@@ -96,7 +108,7 @@ impl AnsweredRing {
     /// Whether none is kept.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.answers.is_empty()
+        self.len() == 0
     }
 
     /// The kept answers, oldest first: request number, index, outcome.
@@ -135,17 +147,20 @@ impl AnsweredRing {
         change(self.progress_item(session), false);
         self.last += 1;
         change(self.progress_item(session), true);
-        let answer = Answer { index, outcome: Kept::new(outcome.clone()) };
-        change(answer.item(session, self.last), true);
-        self.keep(answer);
         // The client cannot hold the answer that is produced here, whatever it acknowledges.
         let keep_from = answered_below.min(self.last);
-        while self.first() < keep_from || self.answers.len() > ANSWERS_MAX {
-            let request = self.first();
+        // Older answers leave first, so that a full list seldom has to grow.
+        let mut request = self.first().saturating_sub(1);
+        while request < keep_from || self.answers.len() >= ANSWERS_MAX {
             let Some(answer) = self.answers.pop_front() else { break };
             self.detail_bytes -= answer.detail_bytes();
             change(answer.item(session, request), false);
+            request += 1;
         }
+        let answer = Answer { index, outcome: Kept::new(outcome.clone()) };
+        change(answer.item(session, self.last), true);
+        self.keep(answer);
+        self.answers.shrink();
     }
 
     /// The items of the state hash.
@@ -162,6 +177,61 @@ impl AnsweredRing {
 
     fn progress_item(&self, session: SessionId) -> u64 {
         item(ItemKind::Progress, [session.0, self.last])
+    }
+}
+
+impl Default for Answers {
+    fn default() -> Self {
+        Self::Listed(Vec::new())
+    }
+}
+
+impl Answers {
+    fn len(&self) -> usize {
+        match self {
+            Self::Listed(listed) => listed.len(),
+            Self::Chunked(chunked) => chunked.len(),
+        }
+    }
+
+    fn get(&self, place: usize) -> Option<&Answer> {
+        match self {
+            Self::Listed(listed) => listed.get(place),
+            Self::Chunked(chunked) => chunked.get(place),
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Answer> {
+        (0..).map_while(|place| self.get(place))
+    }
+
+    fn push_back(&mut self, answer: Answer) {
+        match self {
+            Self::Listed(listed) if listed.len() < LISTED_MAX => {
+                listed.reserve_exact(1);
+                listed.push(answer);
+            }
+            Self::Listed(listed) => {
+                *self = Self::Chunked(Box::new(listed.drain(..).chain([answer]).collect()));
+            }
+            Self::Chunked(chunked) => chunked.push_back(answer),
+        }
+    }
+
+    fn pop_front(&mut self) -> Option<Answer> {
+        match self {
+            Self::Listed(listed) => (!listed.is_empty()).then(|| listed.remove(0)),
+            Self::Chunked(chunked) => chunked.pop_front(),
+        }
+    }
+
+    /// Returns to a list when few are left.
+    fn shrink(&mut self) {
+        if let Self::Chunked(chunked) = self
+            && chunked.len() <= LISTED_MAX / 2
+        {
+            *self = Self::Listed(chunked.iter().cloned().collect());
+        }
     }
 }
 

@@ -33,10 +33,9 @@ pub enum SessionConflation {
 
 impl DeliverySettings {
     /// The settings that these properties hold. Values that are not legal count as none.
-    pub(super) fn of<'a>(property: impl Fn(&str) -> Option<&'a String>) -> Self {
-        let events_per_second =
-            property(EVENTS_PER_SECOND).and_then(|text| events_per_second(text));
-        let conflation = match property(CONFLATION).map(String::as_str) {
+    pub(super) fn of<'a>(property: impl Fn(&str) -> Option<&'a str>) -> Self {
+        let events_per_second = property(EVENTS_PER_SECOND).and_then(events_per_second);
+        let conflation = match property(CONFLATION) {
             Some("always") => SessionConflation::Always,
             Some("off") => SessionConflation::Off,
             // Values that the session has no time for would wait longer and longer.
@@ -86,7 +85,7 @@ mod tests {
         let settings = |pairs: &[(&str, &str)]| {
             let properties: BTreeMap<String, String> =
                 pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-            let settings = DeliverySettings::of(|key| properties.get(key));
+            let settings = DeliverySettings::of(|key| properties.get(key).map(String::as_str));
             (settings.conflation, settings.events_per_second)
         };
         assert_eq!(settings(&[]), (SessionConflation::ByTopic, None));

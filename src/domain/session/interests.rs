@@ -15,8 +15,14 @@ use crate::work::Work;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Interests {
     selections: Arc<Selections>,
-    listeners: OrdMap<u32, Arc<Selections>>,
-    listeners_digest: ItemSum,
+    /// Most sessions never have any.
+    listeners: Option<Arc<Listeners>>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Listeners {
+    by_number: OrdMap<u32, Arc<Selections>>,
+    digest: ItemSum,
 }
 
 impl Interests {
@@ -43,7 +49,7 @@ impl Interests {
         selector: Selector,
         work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        let mut entries = self.listeners.get(&listener).map_or_else(Arc::default, Arc::clone);
+        let mut entries = self.listener(listener).map_or_else(Arc::default, Arc::clone);
         let change = Arc::make_mut(&mut entries).change_within(
             "",
             select,
@@ -63,46 +69,62 @@ impl Interests {
         listener: u32,
         entries: Arc<Selections>,
     ) -> Result<(), SelectionsError> {
-        let before = self.listeners.get(&listener);
-        let others = self.listeners.iter().filter(|(other, _)| **other != listener);
-        let others = others.map(|(_, entries)| entries);
-        let kept = others.clone().map(|entries| entries.len()).sum::<usize>() + entries.len();
+        let before = self.listener(listener);
+        let others = || self.listeners().filter(|(other, _)| *other != listener).map(|it| it.1);
+        let kept = others().map(|entries| entries.len()).sum::<usize>() + entries.len();
         if before.is_none() {
-            limits::Limit::Listeners.check(self.listeners.len() + 1)?;
+            limits::Limit::Listeners.check(self.listeners().count() + 1)?;
         }
         if kept > limits::SELECTIONS_MAX {
             return Err(SelectionsError::TooMany);
         }
         // A change that only shrinks is always accepted.
         let grows = before.map_or(0, |before| before.compiled_bytes()) < entries.compiled_bytes();
-        let all = others.map(|entries| entries.compiled_bytes()).sum::<usize>()
+        let all = others().map(|entries| entries.compiled_bytes()).sum::<usize>()
             + entries.compiled_bytes();
         if grows && all > limits::SELECTIONS_COMPILED_BYTES_MAX {
             return Err(SelectionsError::TooComplex);
         }
-        if let Some(before) = before {
-            self.listeners_digest.remove(listener_item(listener, before));
-        }
-        if entries.is_empty() {
-            self.listeners.remove(&listener);
-        } else {
-            self.listeners_digest.add(listener_item(listener, &entries));
-            self.listeners.insert(listener, entries);
-        }
+        self.replace_listener(listener, Some(entries).filter(|entries| !entries.is_empty()));
         Ok(())
+    }
+
+    fn listener(&self, listener: u32) -> Option<&Arc<Selections>> {
+        self.listeners.as_ref()?.by_number.get(&listener)
+    }
+
+    /// Returns the former entries.
+    fn replace_listener(
+        &mut self,
+        listener: u32,
+        entries: Option<Arc<Selections>>,
+    ) -> Option<Arc<Selections>> {
+        let Listeners { by_number, digest } = Arc::make_mut(self.listeners.get_or_insert_default());
+        let before = by_number.remove(&listener);
+        if let Some(before) = &before {
+            digest.remove(listener_item(listener, before));
+        }
+        if let Some(entries) = entries {
+            digest.add(listener_item(listener, &entries));
+            by_number.insert(listener, entries);
+        }
+        before
+    }
+
+    fn listeners_digest(&self) -> ItemSum {
+        self.listeners.as_ref().map(|it| it.digest).unwrap_or_default()
     }
 
     /// Removes a listener; none if there was none.
     pub(super) fn unlisten(&mut self, listener: u32) -> Option<InterestChange> {
-        let before = self.listeners.remove(&listener)?;
-        self.listeners_digest.remove(listener_item(listener, &before));
+        let before = self.replace_listener(listener, None)?;
         let change = ScopeChange::removal(before.scopes().flat_map(|(_, entries)| entries));
         Some(InterestChange::new(ChangedPart::Listener(listener), change))
     }
 
     /// Their estimated memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let listeners = self.listeners.values().map(|entries| entries.bytes());
+        let listeners = self.listeners().map(|(_, entries)| entries.bytes());
         self.selections.bytes() + listeners.sum::<usize>()
     }
 
@@ -122,32 +144,39 @@ impl Interests {
         &self.selections
     }
 
+    /// Frees the memory of a scope if `other` has the same one.
+    pub(super) fn share_scope(&mut self, name: &str, other: &Self) {
+        Arc::make_mut(&mut self.selections).share_scope(name, &other.selections);
+    }
+
     /// The listeners, in the order of their numbers.
     pub(super) fn listeners(&self) -> impl Iterator<Item = (u32, &Arc<Selections>)> {
-        self.listeners.iter().map(|(listener, entries)| (*listener, entries))
+        let all = self.listeners.iter().flat_map(|it| &it.by_number);
+        all.map(|(listener, entries)| (*listener, entries))
     }
 
     pub(super) fn selected(&self) -> Selected {
         let selections = Arc::clone(&self.selections);
-        Selected { selections, listeners: self.listeners.clone() }
+        let listeners = self.listeners.as_ref().map(|it| it.by_number.clone());
+        Selected { selections, listeners: listeners.unwrap_or_default() }
     }
 
     /// Checks the invariants; gives the first that is broken.
     pub(super) fn check(&self) -> Result<(), &'static str> {
-        let entries = || self.listeners.values().map(|entries| entries.len());
+        let entries = || self.listeners().map(|(_, entries)| entries.len());
         let items = self.listeners().map(|(listener, entries)| listener_item(listener, entries));
         for (holds, what) in [
             (self.selections.len() <= limits::SUBSCRIPTIONS_MAX, "too many selections"),
-            (self.listeners.len() <= limits::LISTENERS_MAX, "too many listeners"),
+            (entries().count() <= limits::LISTENERS_MAX, "too many listeners"),
             (entries().sum::<usize>() <= limits::SELECTIONS_MAX, "too many listener entries"),
             (entries().all(|entries| entries > 0), "a listener has no entries"),
             (
-                items.collect::<ItemSum>() == self.listeners_digest,
+                items.collect::<ItemSum>() == self.listeners_digest(),
                 "the digest of listeners is stale",
             ),
             (self.selections.is_sound(), "the sums of selections are stale"),
             (
-                self.listeners.values().all(|entries| entries.is_sound()),
+                self.listeners().all(|(_, entries)| entries.is_sound()),
                 "the sums of a listener are stale",
             ),
         ] {
@@ -160,13 +189,13 @@ impl Interests {
 
     /// Their digests in the state hash: selections, listeners.
     pub(super) fn digests(&self) -> [u64; 2] {
-        [self.selections.digest(), self.listeners_digest.value()]
+        [self.selections.digest(), self.listeners_digest().value()]
     }
 
     /// Their digests in the state hash before version 2 of snapshots: selections, listeners.
     pub(super) fn former_digests(&self) -> [u64; 2] {
-        let listeners = self.listeners.iter().map(|(listener, entries)| {
-            item(ItemKind::Listener, [u64::from(*listener), digest(&canonical(entries))])
+        let listeners = self.listeners().map(|(listener, entries)| {
+            item(ItemKind::Listener, [u64::from(listener), digest(&canonical(entries))])
         });
         [digest(&canonical(&self.selections)), listeners.collect::<ItemSum>().value()]
     }

@@ -1,12 +1,16 @@
 //! Who a session is: its principal, roles and properties, and how others may change them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::BufMut;
+use smol_str::SmolStr;
 
 use super::delivery_settings::{CONFLATION, DeliverySettings, EVENTS_PER_SECOND};
-use super::filter::{PackedProperties, ends_key};
+use super::estimates::Estimates;
+use super::filter::ends_key;
 use super::interests::put_text;
+use super::properties::Properties;
 use crate::hash::digest;
 pub use crate::id::CLIENT_ID;
 use crate::id::Index;
@@ -15,8 +19,6 @@ use crate::outcome::Rejection;
 use crate::security::store::PRINCIPAL_REMOVED;
 use crate::session::lists::check_list;
 
-/// Estimated memory of a role or a property without its text, in bytes.
-const TEXT_BYTES: usize = 64;
 /// The fixed properties.
 pub const FIXED: [&str; 21] = [
     "$SessionId",
@@ -79,11 +81,11 @@ pub const ASSIGNED: &str = "$Assigned";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Profile {
     /// Empty is anonymous.
-    pub principal: String,
+    pub principal: SmolStr,
     /// Sorted, without doubles.
-    pub roles: Vec<String>,
+    pub roles: Arc<[String]>,
     /// Fixed (`$…`) and user properties.
-    pub properties: BTreeMap<String, String>,
+    pub properties: Properties,
     /// How long the session outlives its connection, in log time.
     pub reconnect_timeout_ms: u64,
     /// The command that opened it.
@@ -91,10 +93,9 @@ pub struct Profile {
     /// Digest of all of the above, computed when it changes: the session's item is recomputed far more
     /// often.
     digest: u64,
-    /// Estimated memory of all of it, in bytes.
-    bytes: usize,
-    /// A copy of the properties for filters, if they are short.
-    packed: Option<PackedProperties>,
+    /// The length of the principal, the roles, and the keys and values of the properties.
+    text_bytes: usize,
+    property_count: usize,
 }
 
 /// A change of a session's properties and roles.
@@ -151,35 +152,58 @@ impl Profile {
         reconnect_timeout_ms: u64,
         opened: Index,
     ) -> Self {
-        let (digest, bytes, packed) = (0, 0, None);
-        Self { principal, roles, properties, reconnect_timeout_ms, opened, digest, bytes, packed }
-            .sealed()
+        Self::of(principal.into(), roles.into(), properties.into(), reconnect_timeout_ms, opened)
     }
 
-    /// The value of a property.
-    pub(super) fn property(&self, key: &str) -> Option<&str> {
-        match &self.packed {
-            Some(packed) => packed.get(key),
-            None => self.properties.get(key).map(String::as_str),
+    /// The same from parts that have their final form.
+    pub(crate) fn of(
+        principal: SmolStr,
+        roles: Arc<[String]>,
+        properties: Properties,
+        reconnect_timeout_ms: u64,
+        opened: Index,
+    ) -> Self {
+        let (digest, text_bytes, property_count) = (0, 0, 0);
+        Self {
+            principal,
+            roles,
+            properties,
+            reconnect_timeout_ms,
+            opened,
+            digest,
+            text_bytes,
+            property_count,
         }
+        .sealed()
     }
 
     /// The same with the time at which the session was opened.
-    pub(super) fn opened_at_ms(mut self, wall_time_ms: u64) -> Self {
-        self.properties.insert(START_TIME.to_owned(), wall_time_ms.to_string());
-        self.sealed()
+    pub(super) fn opened_at_ms(self, wall_time_ms: u64) -> Self {
+        let time = wall_time_ms.to_string();
+        let pairs = self.properties.iter().chain([(START_TIME, time.as_str())]);
+        Self { properties: Properties::of(pairs.collect()), ..self }.sealed()
+    }
+
+    /// These roles, in the memory of the present ones if they are equal.
+    fn shared_roles(&self, roles: Vec<String>) -> Arc<[String]> {
+        if *self.roles == *roles { Arc::clone(&self.roles) } else { roles.into() }
     }
 
     pub(super) fn with_reconnect_timeout(&self, reconnect_timeout_ms: u64) -> Self {
         Self { reconnect_timeout_ms, ..self.clone() }.sealed()
     }
 
+    /// The same with other roles, which are sorted and have no doubles.
+    pub(crate) fn with_roles(&self, roles: Arc<[String]>) -> Self {
+        Self { roles, ..self.clone() }.sealed()
+    }
+
     /// The same with a further role.
     pub(super) fn with_role(&self, role: &str) -> Self {
-        let mut roles = self.roles.clone();
+        let mut roles = self.roles.to_vec();
         roles.push(role.to_owned());
         roles.sort_unstable();
-        Self { roles, ..self.clone() }.sealed()
+        self.with_roles(roles.into())
     }
 
     /// The profile after new credentials have been shown: another principal, other roles, and these properties in place of
@@ -194,12 +218,13 @@ impl Profile {
         let assigned = self.properties.get(ASSIGNED).filter(|_| principal == self.principal);
         let kept = assigned.into_iter().flat_map(|keys| keys.split(' '));
         let kept = kept.filter(|key| lists.contains(key) && !given.contains_key(*key));
-        let set = kept.filter_map(|key| Some((key.to_owned(), self.properties.get(key)?.clone())));
+        let set =
+            kept.filter_map(|key| Some((key.to_owned(), self.properties.get(key)?.to_owned())));
         let kept = ProfileChange { set: set.collect(), ..ProfileChange::default() };
         let others = assigned.into_iter().flat_map(|keys| keys.split(' '));
         let others: Vec<&str> =
             others.filter(|key| !self.is_granted(key) && !given.contains_key(*key)).collect();
-        let mut properties = self.properties.clone();
+        let mut properties = self.properties.to_map();
         let former = properties.remove(GRANTED).unwrap_or_default();
         // A client may have chosen a property without a name.
         let former = former.split(' ').filter(|key| !key.is_empty());
@@ -209,17 +234,23 @@ impl Profile {
         properties.extend(given.clone());
         properties.extend((!others.is_empty()).then(|| (ASSIGNED.to_owned(), others.join(" "))));
         // A client repeats a renewal whose answer was lost, which must not undo a controller's later change.
-        if given.get(TOKEN_DIGEST).is_some_and(|it| Some(it) == self.properties.get(TOKEN_DIGEST)) {
+        if given
+            .get(TOKEN_DIGEST)
+            .is_some_and(|it| Some(&**it) == self.properties.get(TOKEN_DIGEST))
+        {
             for key in lists.iter().filter(|key| given.contains_key(**key) && self.is_granted(key))
             {
                 properties.remove(*key);
                 properties.extend(
-                    self.properties.get(*key).map(|list| ((*key).to_owned(), list.clone())),
+                    self.properties.get(*key).map(|list| ((*key).to_owned(), list.to_owned())),
                 );
             }
         }
         properties.insert("$Principal".to_owned(), principal.clone());
-        let renewed = Self { principal, roles, properties, ..self.clone() }.sealed();
+        let (principal, properties) = (principal.into(), properties.into());
+        let renewed =
+            Self { principal, roles: self.shared_roles(roles), properties, ..self.clone() }
+                .sealed();
         match kept.set.is_empty() {
             true => renewed,
             false => renewed.changed_granting(&kept, lists).unwrap_or(renewed),
@@ -240,14 +271,15 @@ impl Profile {
 
     /// The profile after a change, which must have been checked; none if it changes nothing.
     pub(crate) fn changed(&self, change: &ProfileChange) -> Option<Self> {
-        let mut properties = self.properties.clone();
+        let mut properties = self.properties.to_map();
         properties.retain(|key, _| !change.remove.contains(key));
         let set = change.set.iter().map(|(key, value)| (key.clone(), normalized(key, value)));
         properties.extend(set);
         let mut roles: BTreeSet<String> = self.roles.iter().cloned().collect();
         roles.retain(|role| !change.remove_roles.contains(role));
         roles.extend(change.add_roles.iter().cloned());
-        let roles: Vec<String> = roles.into_iter().collect();
+        let (roles, properties) =
+            (self.shared_roles(roles.into_iter().collect()), Properties::from(properties));
         if roles == self.roles && properties == self.properties {
             return None;
         }
@@ -272,8 +304,8 @@ impl Profile {
         }
         let mut granting = change.clone();
         for property in [GRANTED, ASSIGNED] {
-            let keys = self.properties.get(property).into_iter().chain(new.clone());
-            let keys: Vec<&str> = keys.map(String::as_str).collect();
+            let keys = self.properties.get(property).into_iter();
+            let keys: Vec<&str> = keys.chain(new.clone().map(String::as_str)).collect();
             granting.set.insert(property.to_owned(), keys.join(" "));
         }
         self.changed(&granting)
@@ -295,19 +327,19 @@ impl Profile {
 
     /// The same with these further keys in [`ASSIGNED`], and without those of removed properties; none if that changes nothing.
     pub(crate) fn with_assigned<'a>(&'a self, keys: impl Iterator<Item = &'a str>) -> Option<Self> {
-        let former = self.properties.get(ASSIGNED).map_or("", String::as_str);
+        let former = self.properties.get(ASSIGNED).unwrap_or("");
         let former: BTreeSet<&str> = former.split_terminator(' ').collect();
         let new = keys.filter(|key| !key.starts_with('$') && !self.is_granted(key));
-        let is_there = |key: &&str| self.properties.contains_key(*key) || self.is_granted(key);
+        let is_there = |key: &&str| self.properties.contains_key(key) || self.is_granted(key);
         let assigned: BTreeSet<&str> = former.iter().copied().chain(new).filter(is_there).collect();
         if assigned == former {
             return None;
         }
-        let mut properties = self.properties.clone();
+        let mut properties = self.properties.to_map();
         properties.remove(ASSIGNED);
         let text = Vec::from_iter(assigned).join(" ");
         properties.extend((!text.is_empty()).then(|| (ASSIGNED.to_owned(), text)));
-        Some(Self { properties, ..self.clone() }.sealed())
+        Some(Self { properties: properties.into(), ..self.clone() }.sealed())
     }
 
     /// Checks the limits. Only the properties that `is_new` accepts are measured: a list may outlast its template, and must
@@ -323,14 +355,14 @@ impl Profile {
         Limit::PrincipalNameBytes.check(self.principal.len())?;
         Limit::Roles.check(self.roles.len())?;
         self.roles.iter().try_for_each(|role| Limit::RoleNameBytes.check(role.len()))?;
-        let counted = self.properties.keys().filter(|key| !BY_THE_CLUSTER.contains(&key.as_str()));
+        let counted = self.properties.keys().filter(|key| !BY_THE_CLUSTER.contains(key));
         Limit::Properties.check(counted.count())?;
         for (key, value) in self
             .properties
             .iter()
-            .filter(|(key, _)| ![GRANTED, ASSIGNED].contains(&key.as_str()) && is_new(key))
+            .filter(|(key, _)| ![GRANTED, ASSIGNED].contains(key) && is_new(key))
         {
-            if lists.contains(key.as_str()) && self.is_granted(key) {
+            if lists.contains(key) && self.is_granted(key) {
                 check_list(key, value)?;
             } else {
                 Limit::PropertyBytes.check(key.len() + value.len())?;
@@ -345,10 +377,16 @@ impl Profile {
         DeliverySettings::of(|key| self.properties.get(key))
     }
 
-    /// Estimated memory, in bytes.
+    /// Estimated memory of a copy in which each text has its own allocation, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.estimated_bytes(Estimates::Former)
+    }
+
+    pub(super) fn estimated_bytes(&self, estimates: Estimates) -> usize {
+        self.text_bytes
+            + self.property_count * estimates.property()
+            + self.roles.len() * estimates.role()
     }
 
     /// Digest of all fields.
@@ -362,26 +400,26 @@ impl Profile {
     }
 
     fn sealed(self) -> Self {
-        let packed = PackedProperties::of(&self.properties);
-        Self { digest: self.computed_digest(), bytes: self.computed_bytes(), packed, ..self }
-    }
-
-    fn computed_bytes(&self) -> usize {
-        let pairs = self.properties.iter().map(|(key, value)| key.len() + value.len());
-        let texts = pairs.chain(self.roles.iter().map(String::len));
-        self.principal.len() + texts.map(|bytes| TEXT_BYTES + bytes).sum::<usize>()
+        let mut text_bytes =
+            self.principal.len() + self.roles.iter().map(String::len).sum::<usize>();
+        let mut property_count = 0;
+        for (key, value) in self.properties.iter() {
+            text_bytes += key.len() + value.len();
+            property_count += 1;
+        }
+        Self { digest: self.computed_digest(), text_bytes, property_count, ..self }
     }
 
     fn computed_digest(&self) -> u64 {
-        let mut bytes = Vec::with_capacity(256);
+        let mut bytes = Vec::with_capacity(512);
         bytes.put_u64_le(self.reconnect_timeout_ms);
         bytes.put_u64_le(self.opened.0);
         put_text(&mut bytes, &self.principal);
         bytes.put_u32_le(self.roles.len() as u32);
-        for role in &self.roles {
+        for role in self.roles.iter() {
             put_text(&mut bytes, role);
         }
-        for (key, value) in &self.properties {
+        for (key, value) in self.properties.iter() {
             put_text(&mut bytes, key);
             put_text(&mut bytes, value);
         }
@@ -489,7 +527,7 @@ mod tests {
             ("Country", "ch", "ch"),
         ] {
             let changed = profile().changed(&change(&[(key, value)], &[])).unwrap();
-            assert_eq!(changed.properties[key], stored, "{key} {value}");
+            assert_eq!(changed.properties.get(key), Some(stored), "{key} {value}");
             assert!(changed.is_sealed());
             assert_ne!(changed.digest(), profile().digest());
         }
@@ -509,8 +547,8 @@ mod tests {
         assert_eq!(profile().changed(&nothing), None);
         let other = ProfileChange { remove_roles: roles(&["a"]), ..nothing };
         let other = ProfileChange { add_roles: roles(&["c"]), ..other };
-        assert_eq!(profile().changed(&other).unwrap().roles, ["b", "c"]);
+        assert_eq!(*profile().changed(&other).unwrap().roles, ["b", "c"]);
         let without = profile().changed(&change(&[], &["team"])).unwrap();
-        assert!(without.properties.is_empty() && without.bytes() < profile().bytes());
+        assert!(without.properties == Properties::default() && without.bytes() < profile().bytes());
     }
 }

@@ -1,20 +1,18 @@
 //! One session as the machine holds it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::answered::{ANSWERS_MAX, AnsweredRing};
+use super::estimates::Estimates;
 use super::interests::Interests;
 use super::profile::{CLIENT_ID, Profile};
+use super::properties::Properties;
 use super::secrets::{Claim, Secrets};
 use super::state::SessionState;
 use crate::hash::{ItemKind, item};
 use crate::id::{Index, NodeId, SessionId};
 use crate::selector::Selections;
 use crate::session::interests::Selected;
-
-/// Estimated memory of a session without its texts, selections and answers, in bytes.
-const SESSION_BYTES: usize = 1_024;
 
 /// A session. Its secrets are known here as hashes only.
 #[derive(Debug, Clone)]
@@ -41,7 +39,9 @@ pub struct Session {
     /// Estimated memory of its named subscriptions and receipts, in bytes.
     pub(super) messaging_bytes: usize,
     /// Its named subscriptions without a literal prefix.
-    pub(super) unprefixed: usize,
+    pub(super) unprefixed: u32,
+    /// The figures of the cluster's feature level.
+    pub(crate) estimates: Estimates,
 }
 
 /// Resources that one or several sessions use. The same on every node, since admission depends on
@@ -93,7 +93,7 @@ impl Session {
             epoch: 1,
             role_version: 1,
             profile: Arc::new(profile),
-            secrets: Secrets::first(secret_hash),
+            secrets: Secrets::new(secret_hash, None, Vec::new()),
             host,
             state: SessionState::Active,
             interests: Interests::default(),
@@ -105,6 +105,7 @@ impl Session {
             handler_bytes: 0,
             messaging_bytes: 0,
             unprefixed: 0,
+            estimates: Estimates::Compact,
         }
     }
 
@@ -174,14 +175,14 @@ impl Session {
 
     /// Fixed (`$…`) and user properties.
     #[must_use]
-    pub fn properties(&self) -> &BTreeMap<String, String> {
+    pub fn properties(&self) -> &Properties {
         &self.profile.properties
     }
 
     /// The identifier that its client has chosen: no other session has it.
     #[must_use]
     pub fn client(&self) -> Option<&str> {
-        self.properties().get(CLIENT_ID).map(String::as_str)
+        self.properties().get(CLIENT_ID)
     }
 
     /// How long it outlives its connection, in log time.
@@ -247,8 +248,8 @@ impl Session {
     #[must_use]
     pub fn usage(&self) -> Usage {
         let detached = usize::from(self.detached_at_ms().is_some());
-        let bytes = SESSION_BYTES
-            + self.profile.bytes()
+        let bytes = self.estimates.session()
+            + self.profile.estimated_bytes(self.estimates)
             + self.interests.bytes()
             + self.lock_bytes
             + self.will_bytes
@@ -259,7 +260,7 @@ impl Session {
             sessions: 1,
             detached,
             bytes: bytes + answers.bytes,
-            unprefixed: self.unprefixed,
+            unprefixed: self.unprefixed as usize,
             ..answers
         }
     }
@@ -363,6 +364,13 @@ impl Session {
     pub(crate) fn set_start_time(&mut self, wall_time_ms: u64) {
         let profile = Profile::clone(&self.profile).opened_at_ms(wall_time_ms);
         self.profile = Arc::new(profile);
+    }
+
+    /// Frees the memory of its roles if `other` has the same.
+    pub(super) fn share_roles(&mut self, other: &Self) {
+        if self.profile.roles == other.profile.roles {
+            Arc::make_mut(&mut self.profile).roles = Arc::clone(&other.profile.roles);
+        }
     }
 
     /// Takes over the claim's host and secrets.

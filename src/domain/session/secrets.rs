@@ -17,8 +17,8 @@ pub(crate) struct Secrets {
     pub(crate) current: [u8; 32],
     /// The one that was presented last.
     pub(crate) previous: Option<[u8; 32]>,
-    /// Issued in exchange for the same one before the newest, oldest first. Usually empty.
-    pub(crate) earlier: Arc<[[u8; 32]]>,
+    /// Issued in exchange for the same one before the newest, oldest first. Usually there are none.
+    earlier: Option<Arc<Vec<[u8; 32]>>>,
 }
 
 /// A node's claim to serve a session.
@@ -34,8 +34,16 @@ pub(crate) struct Claim {
 }
 
 impl Secrets {
-    pub(super) fn first(current: [u8; 32]) -> Self {
-        Self { current, previous: None, earlier: Arc::default() }
+    pub(crate) fn new(
+        current: [u8; 32],
+        previous: Option<[u8; 32]>,
+        earlier: Vec<[u8; 32]>,
+    ) -> Self {
+        Self { current, previous, earlier: (!earlier.is_empty()).then(|| Arc::new(earlier)) }
+    }
+
+    pub(crate) fn earlier(&self) -> &[[u8; 32]] {
+        self.earlier.as_deref().map_or(&[], Vec::as_slice)
     }
 
     /// Whether the presented secret resumes the session.
@@ -48,7 +56,7 @@ impl Secrets {
     }
 
     pub(super) fn hold(&self, shown: &[u8; 32]) -> bool {
-        self.current == *shown || self.previous == Some(*shown) || self.earlier.contains(shown)
+        self.current == *shown || self.previous == Some(*shown) || self.earlier().contains(shown)
     }
 
     /// The secrets after one was presented and the next one issued.
@@ -58,14 +66,14 @@ impl Secrets {
         // proves nothing about those issued in exchange for it.
         if claim.from_epoch.is_some() && self.previous == Some(claim.shown) {
             let room = limits::SECRETS_GIVEN_MAX - 1;
-            earlier.extend(self.earlier.iter().chain([&self.current]));
+            earlier.extend(self.earlier().iter().chain([&self.current]));
             earlier.drain(..earlier.len().saturating_sub(room));
         }
-        Self { current: claim.next, previous: Some(claim.shown), earlier: earlier.into() }
+        Self::new(claim.next, Some(claim.shown), earlier)
     }
 
     pub(super) fn digest(&self) -> u64 {
         let previous = self.previous.as_ref().map_or(&[][..], |hash| &hash[..]);
-        digest(&[&self.current[..], previous, self.earlier.as_flattened()].concat())
+        digest(&[&self.current[..], previous, self.earlier().as_flattened()].concat())
     }
 }

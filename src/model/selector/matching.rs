@@ -41,7 +41,7 @@ pub(super) enum Form {
     /// `lead` is empty or ends with a slash; a pattern for each segment after it, at least one.
     Split { lead: Box<str>, rest: Box<[Pattern]>, reach: Reach },
     /// A pattern for whole paths.
-    Full { pattern: Pattern, reach: Reach },
+    Full { pattern: Box<Pattern>, reach: Reach },
 }
 
 /// A path whose comparison with the members of a set is estimated. Its slashes are counted once for all of them.
@@ -156,7 +156,9 @@ impl Member {
                 let beginning = rest.first().map_or("", Pattern::beginning);
                 PathRange::beginning_with(&format!("{lead}{beginning}"))
             }
-            Form::Full { pattern: Pattern::Nothing, .. } => PathRange::empty(),
+            Form::Full { pattern, .. } if matches!(**pattern, Pattern::Nothing) => {
+                PathRange::empty()
+            }
             Form::Full { pattern, .. } => PathRange::beginning_with(pattern.beginning()),
         }
     }

@@ -39,6 +39,7 @@ mod set;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::Deref;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -71,13 +72,40 @@ const MEMBER_BYTES: usize = 128;
 pub struct Selector(Arc<Inner>);
 
 struct Inner {
-    text: Box<str>,
-    /// One, or those of a set without doubles.
-    members: Box<[Member]>,
+    members: Members,
     prefix: Option<TopicPath>,
     compiled_bytes: usize,
     #[cfg(feature = "machine")]
     digest: u64,
+}
+
+/// A fleet has a selector for each device, so a single member takes neither an allocation nor a second copy of its text.
+enum Members {
+    One(Member),
+    /// The members have no doubles.
+    Set {
+        text: Box<str>,
+        members: Box<[Member]>,
+    },
+}
+
+impl Members {
+    fn text(&self) -> &str {
+        match self {
+            Self::One(Member { text, .. }) | Self::Set { text, .. } => text,
+        }
+    }
+}
+
+impl Deref for Members {
+    type Target = [Member];
+
+    fn deref(&self) -> &[Member] {
+        match self {
+            Self::One(member) => std::slice::from_ref(member),
+            Self::Set { members, .. } => members,
+        }
+    }
 }
 
 /// What kind a selector is.
@@ -111,19 +139,19 @@ impl Selector {
     }
 
     fn of(members: Vec<Member>, compiled_bytes: usize) -> Self {
-        let text = match members.as_slice() {
-            [member] => member.text.clone(),
-            members => {
+        let members = match <[Member; 1]>::try_from(members) {
+            Ok([member]) => Members::One(member),
+            Err(members) => {
                 let texts: Vec<&str> = members.iter().map(|member| &*member.text).collect();
-                format!("#{}", texts.join(SEPARATOR)).into()
+                let text = format!("#{}", texts.join(SEPARATOR)).into();
+                Members::Set { text, members: members.into() }
             }
         };
         let prefix = set::common_prefix(&members);
         Self(Arc::new(Inner {
             #[cfg(feature = "machine")]
-            digest: xxhash_rust::xxh3::xxh3_64(text.as_bytes()),
-            text,
-            members: members.into(),
+            digest: xxhash_rust::xxh3::xxh3_64(members.text().as_bytes()),
+            members,
             prefix,
             compiled_bytes,
         }))
@@ -154,7 +182,7 @@ impl Selector {
     /// The canonical text; parsing it gives an equal selector.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0.text
+        self.0.members.text()
     }
 
     /// What kind it is.
@@ -268,10 +296,10 @@ impl Selector {
     /// Estimated memory, in bytes: the same on every node.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        // The text is stored here and once more in the members, whose expressions hold parts of it.
+        // A set stores the text once more in its members, whose expressions hold parts of it.
         SELECTOR_BYTES
             + self.0.members.len() * MEMBER_BYTES
-            + 3 * self.0.text.len()
+            + 3 * self.as_str().len()
             + self.0.compiled_bytes
     }
 
@@ -284,7 +312,7 @@ impl Selector {
 
 impl PartialEq for Selector {
     fn eq(&self, other: &Self) -> bool {
-        self.0.text == other.0.text
+        Arc::ptr_eq(&self.0, &other.0) || self.as_str() == other.as_str()
     }
 }
 
@@ -298,13 +326,13 @@ impl PartialOrd for Selector {
 
 impl Ord for Selector {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.0.text.cmp(&other.0.text)
+        self.as_str().cmp(other.as_str())
     }
 }
 
 impl Hash for Selector {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.text.hash(state);
+        self.as_str().hash(state);
     }
 }
 
@@ -318,13 +346,13 @@ impl FromStr for Selector {
 
 impl fmt::Display for Selector {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.pad(&self.0.text)
+        formatter.pad(self.as_str())
     }
 }
 
 impl fmt::Debug for Selector {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Selector({})", self.0.text)
+        write!(formatter, "Selector({})", self.as_str())
     }
 }
 

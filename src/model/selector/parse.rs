@@ -119,7 +119,7 @@ fn member(text: &str, at: usize, compiled_bytes: &mut usize) -> Result<Member, T
         _ => path(text, at)?,
     };
     let text = match &form {
-        Form::Path(path) => format!(">{path}"),
+        Form::Path(path) => [">", path.as_str()].concat(),
         _ => text.to_owned(),
     };
     Ok(Member { text: text.into(), form })
@@ -197,7 +197,7 @@ fn split(text: &str, at: usize, reach: Reach, compiled_bytes: &mut usize) -> Res
 fn full(text: &str, at: usize, reach: Reach, compiled_bytes: &mut usize) -> Result<Form, Trouble> {
     Ok(match compile(text, at, Unit::Path, compiled_bytes)? {
         Pattern::Literal(root) => Form::Branch { root, reach },
-        pattern => Form::Full { pattern, reach },
+        pattern => Form::Full { pattern: Box::new(pattern), reach },
     })
 }
 

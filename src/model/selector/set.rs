@@ -76,8 +76,9 @@ fn covers(member: &Member, other: &Member) -> bool {
             Form::Path(_) => false,
         },
         Form::Split { lead, rest, reach } => covers_by_segments(lead, rest, *reach, &other.form),
-        Form::Full { pattern: Pattern::Anything, reach } => *reach != Reach::Below,
-        Form::Full { .. } => false,
+        Form::Full { pattern, reach } => {
+            matches!(**pattern, Pattern::Anything) && *reach != Reach::Below
+        }
     }
 }
 

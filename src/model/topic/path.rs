@@ -58,6 +58,14 @@ impl TopicPath {
         [""].into_iter().chain(above).chain([text])
     }
 
+    /// Its text, in the same allocation if it has one.
+    #[cfg(feature = "machine")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_shared(&self) -> std::sync::Arc<str> {
+        self.0.clone().into()
+    }
+
     /// Parses and validates a topic path. This is the only way to create a path from a string.
     ///
     /// # Errors

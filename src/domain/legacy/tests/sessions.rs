@@ -13,7 +13,7 @@ use crate::topic::specification::TopicType;
 /// Returns the start time of a new session.
 pub(super) fn sessions_have_start_time(fixture: &mut Fixture) -> Option<String> {
     fixture.must(SessionId::CLUSTER, open(ANN));
-    fixture.machine.session(ANN).unwrap().properties().get(START_TIME).cloned()
+    fixture.machine.session(ANN).unwrap().properties().get(START_TIME).map(str::to_owned)
 }
 
 /// Repeats the opening of a session that has expired unused.

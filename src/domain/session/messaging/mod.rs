@@ -3,7 +3,6 @@
 //! The messages of a session are the values in the log after the position of its receipts. The queue has copies of them, for
 //! the time after a purge.
 
-mod by_name;
 pub mod copies;
 pub mod progress;
 pub mod queue;
@@ -16,16 +15,14 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 
-use self::by_name::ByName;
 use self::receipts::Receipts;
+use super::estimates::Estimates;
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::{Index, Position, SessionId};
 use crate::selector::Selector;
+use crate::small_map::SmallMap;
+use crate::topic::path::TopicPath;
 
-/// Estimated memory without subscriptions and unreleased messages, in bytes.
-const MESSAGING_BYTES: usize = 2_048;
-/// Estimated memory of a subscription without its name, in bytes. The session counts its selector.
-const SUBSCRIPTION_BYTES: usize = 128;
 /// Unreleased messages are counted in steps of so many, so that the session's usage seldom changes.
 const UNRELEASED_PER_STEP: usize = 256;
 /// The same for the open messages in the receipts.
@@ -58,16 +55,19 @@ pub struct Subscription {
 /// The subscriptions and the unfinished messages of one session.
 #[derive(Debug, Clone, Default)]
 pub struct Messaging {
-    subscriptions: ByName,
+    subscriptions: SmallMap<Arc<str>, Subscription>,
     /// Numbers of messages from the client that have been published, and that it may send again.
     unreleased: OrdSet<u16>,
-    receipts: Arc<Receipts>,
+    receipts: Receipts,
     pub(super) overflows_until: Option<u64>,
     /// Of the subscriptions and the unreleased messages.
     sum: ItemSum,
-    subscription_bytes: usize,
+    /// The length of the subscriptions' names.
+    name_bytes: usize,
+    /// Subscriptions that let their messages wait.
+    queued: u32,
     /// Subscriptions without a literal prefix.
-    pub(super) unprefixed: usize,
+    pub(super) unprefixed: u32,
 }
 
 impl SubscriptionOptions {
@@ -157,7 +157,7 @@ impl Messaging {
     /// The position after which messages wait for the client; `None` if no subscription lets them.
     #[must_use]
     pub fn queued_after(&self) -> Option<Position> {
-        self.subscriptions.has_queued().then_some(self.receipts.position)
+        (self.queued > 0).then_some(self.receipts.position)
     }
 
     /// The entry up to which the queue may lack messages of the session, because it had no room for them. From feature level 8 on.
@@ -172,17 +172,39 @@ impl Messaging {
 
     /// Replaces a subscription; `None` ends it.
     pub(crate) fn put(&mut self, name: &str, subscription: Option<Subscription>) {
-        let bytes = SUBSCRIPTION_BYTES + name.len();
         if let Some(former) = self.subscriptions.remove(name) {
             self.sum.remove(former.item(name));
-            self.unprefixed -= usize::from(former.selector.prefix().is_none());
-            self.subscription_bytes -= bytes;
+            self.unprefixed -= u32::from(former.selector.prefix().is_none());
+            self.queued -= u32::from(former.options.is_queued);
+            self.name_bytes -= name.len();
         }
         if let Some(subscription) = subscription {
-            self.sum.add(subscription.item(name));
-            self.unprefixed += usize::from(subscription.selector.prefix().is_none());
-            self.subscription_bytes += bytes;
-            self.subscriptions.insert(name, subscription);
+            self.add(name, subscription, None);
+        }
+    }
+
+    /// Adds a subscription; there is none of its name. The name shares its memory with the selector or with `like`, if it can.
+    pub(crate) fn add(&mut self, name: &str, subscription: Subscription, like: Option<&Self>) {
+        self.sum.add(subscription.item(name));
+        self.unprefixed += u32::from(subscription.selector.prefix().is_none());
+        self.queued += u32::from(subscription.options.is_queued);
+        self.name_bytes += name.len();
+        let path = subscription.selector.prefix().filter(|path| path.as_str() == name);
+        let name = match like.and_then(|like| like.subscriptions.get_key_value(name)) {
+            Some((same, _)) => Arc::clone(same),
+            None => path.map_or_else(|| name.into(), TopicPath::to_shared),
+        };
+        self.subscriptions.insert(name, subscription);
+    }
+
+    /// Frees the memory of a subscription's name and selector if `other` has the same.
+    pub(super) fn share_subscription(&mut self, name: &str, other: &Self) {
+        if let Some((name, Subscription { selector, .. })) = other.subscriptions.get_key_value(name)
+            && let Some(own) = self.subscriptions.get(name)
+            && (&own.selector, own.selector.bytes()) == (selector, selector.bytes())
+        {
+            let own = Subscription { selector: selector.clone(), ..*own };
+            self.subscriptions.insert(Arc::clone(name), own);
         }
     }
 
@@ -197,16 +219,21 @@ impl Messaging {
     /// Replaces the receipts. Their position never falls.
     pub(crate) fn record(&mut self, receipts: Receipts) {
         let position = receipts.position.max(self.receipts.position);
-        self.receipts = Arc::new(Receipts { position, ..receipts });
+        self.receipts = Receipts { position, ..receipts };
     }
 
     /// Estimated memory, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self, estimates: Estimates) -> usize {
         let steps = self.unreleased.len() / UNRELEASED_PER_STEP;
         let open = self.receipts.progress.as_ref().map_or(0, |it| it.open_count());
         let open_bytes = open / OPEN_PER_STEP * OPEN_PER_STEP * 16;
         let receipts_bytes = open_bytes + self.receipts.copies.as_ref().map_or(0, |it| it.bytes());
-        MESSAGING_BYTES + self.subscription_bytes + steps * UNRELEASED_PER_STEP * 4 + receipts_bytes
+        let subscription_bytes =
+            self.subscriptions.len() * estimates.subscription() + self.name_bytes;
+        estimates.messaging()
+            + subscription_bytes
+            + steps * UNRELEASED_PER_STEP * 4
+            + receipts_bytes
     }
 
     pub(super) fn item(&self, session: SessionId) -> u64 {

@@ -90,7 +90,7 @@ impl Receipts {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(64);
         put_position(&mut bytes, self.position);
         put_position(&mut bytes, self.sent);
         bytes.put_u32_le(self.last_epoch);

@@ -12,10 +12,11 @@ use crate::id::{Position, SessionId};
 use crate::limits::Exceeded;
 use crate::outcome::Rejection;
 use crate::selector::Selector;
+use crate::session::estimates::Estimates;
 use crate::session::messaging::queue::Queue;
 use crate::session::messaging::remainders::{Remainder, Remainders};
 use crate::session::messaging::shares::Shares;
-use crate::session::messaging::{Messaging, Subscription, given_name};
+use crate::session::messaging::{Messaging, Subscription, given_name, scope_of};
 use crate::session::record::Session;
 
 /// Ended members that leave their groups when their principal changes a subscription.
@@ -235,7 +236,7 @@ impl SessionTable {
         let session = self.get(id).ok_or(Rejection::NoSuchSession)?;
         let mut next = self.messaging(id).cloned().unwrap_or_default();
         change(&mut next);
-        let growth = next.bytes().saturating_sub(session.messaging_bytes);
+        let growth = next.bytes(session.estimates).saturating_sub(session.messaging_bytes);
         self.check_growth(session, growth)?;
         Ok(next)
     }
@@ -268,7 +269,7 @@ impl SessionTable {
     /// Replaces what a session has. `name` is the only subscription whose membership of a group may differ.
     pub(crate) fn set_messaging(&mut self, id: SessionId, next: Messaging, name: Option<&str>) {
         let principal = self.by_id.get(&id).map_or("", |session| session.principal());
-        let (table, usage) = (&mut self.messaging, (next.bytes(), next.unprefixed));
+        let table = &mut self.messaging;
         let next = Arc::new(next);
         let former = table.by_session.insert(id, Arc::clone(&next));
         for (messaging, is_next) in former.iter().map(|it| (it, false)).chain([(&next, true)]) {
@@ -290,8 +291,32 @@ impl SessionTable {
         if name.is_some() {
             table.make_room_for(principal);
         }
-        if former.is_none_or(|former| (former.bytes(), former.unprefixed) != usage) {
+        self.count_messaging(id, &next);
+    }
+
+    /// Counts the subscriptions and receipts of a session as its own.
+    fn count_messaging(&mut self, id: SessionId, messaging: &Messaging) {
+        let Some(session) = self.get(id) else { return };
+        let usage = (messaging.bytes(session.estimates), messaging.unprefixed);
+        if (session.messaging_bytes, session.unprefixed) != usage {
             self.change(id, |session| (session.messaging_bytes, session.unprefixed) = usage);
+        }
+    }
+
+    /// Lets a new subscription share the memory of an equal one of the session's neighbour. Identifiers are random, so the
+    /// more devices have a filter, the more likely the neighbour has it, and no table of all filters is needed.
+    pub(crate) fn share_subscription(&mut self, id: SessionId, name: &str) {
+        let all = &self.messaging.by_session;
+        let Some((other, like)) = all.range(..id).next_back() else { return };
+        let Some(neighbour) = like.subscription(name).and_then(|_| self.by_id.get(other)) else {
+            return;
+        };
+        let (neighbour, like) = (Arc::clone(neighbour), Arc::clone(like));
+        if let Some(session) = self.by_id.get_mut(&id) {
+            Arc::make_mut(session).interests.share_scope(&scope_of(name), &neighbour.interests);
+        }
+        if let Some(messaging) = self.messaging.by_session.get_mut(&id) {
+            Arc::make_mut(messaging).share_subscription(name, &like);
         }
     }
 
@@ -313,18 +338,24 @@ impl SessionTable {
         true
     }
 
-    /// Adds a subscription of a snapshot; false if there is one of its name, or its session has no receipts.
-    pub(crate) fn restore_subscription(
-        &mut self,
-        id: SessionId,
-        name: &str,
-        subscription: Subscription,
-    ) -> bool {
-        let former = self.messaging(id).filter(|former| former.subscription(name).is_none());
-        let Some(mut next) = former.cloned() else { return false };
-        next.put(name, Some(subscription));
-        self.set_messaging(id, next, Some(name));
-        true
+    /// Adds the subscriptions and receipts of a snapshot to a session that has none.
+    pub(crate) fn restore_messaging(&mut self, id: SessionId, messaging: Arc<Messaging>) {
+        self.count_messaging(id, &messaging);
+        for (name, member) in messaging.subscriptions().filter(|(_, it)| is_member(it)) {
+            let principal = self.by_id.get(&id).map_or("", |session| session.principal());
+            self.messaging.set_member(id, principal, (name, member), true);
+        }
+        self.messaging.sum.add(messaging.item(id));
+        self.messaging.by_session.insert(id, messaging);
+    }
+
+    /// Counts all sessions by the figures of another feature level.
+    pub(crate) fn recount(&mut self, estimates: Estimates) {
+        let stale = self.iter().filter(|session| session.estimates != estimates);
+        for id in stale.map(Session::id).collect::<Vec<_>>() {
+            let messaging_bytes = self.messaging(id).map_or(0, |it| it.bytes(estimates));
+            self.change(id, |it| (it.estimates, it.messaging_bytes) = (estimates, messaging_bytes));
+        }
     }
 
     pub(super) fn check_messaging(&self) -> Result<(), &'static str> {
@@ -332,11 +363,10 @@ impl SessionTable {
         for (id, messaging) in self.all_messaging() {
             let unprefixed =
                 messaging.subscriptions().filter(|(_, it)| it.selector.prefix().is_none());
-            let usage = (messaging.bytes(), unprefixed.count());
-            if self
-                .get(id)
-                .is_none_or(|session| (session.messaging_bytes, session.unprefixed) != usage)
-            {
+            let unprefixed = unprefixed.count() as u32;
+            if self.get(id).is_none_or(|it| {
+                (it.messaging_bytes, it.unprefixed) != (messaging.bytes(it.estimates), unprefixed)
+            }) {
                 return Err("what a session's subscriptions take up is not what was counted");
             }
             for (name, subscription) in messaging.subscriptions() {

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 mod allowance;
+pub(crate) mod backlog;
 mod changes;
 mod ended_members;
 mod ending;
@@ -20,6 +21,8 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 pub(crate) use self::allowance::Allowance;
+use self::backlog::Backlog;
+pub(crate) use self::backlog::PENDING_CHANGES_MAX;
 pub(crate) use self::ended_members::EndedMember;
 pub(crate) use self::ending::PageWork;
 use self::messaging::MessagingTable;
@@ -59,6 +62,7 @@ pub struct SessionTable {
     handlers: HandlerTable,
     unused: UnusedSessions,
     messaging: MessagingTable,
+    backlog: Backlog,
 }
 
 impl SessionTable {
@@ -186,6 +190,7 @@ impl SessionTable {
             .wrapping_add(self.handlers.recomputed_hash())
             .wrapping_add(self.unused.recomputed_hash())
             .wrapping_add(self.messaging.recomputed_hash())
+            .wrapping_add(self.backlog.recomputed_hash())
     }
 
     /// The part's share of the state hash as it was before version 2 of snapshots.
@@ -275,7 +280,8 @@ impl SessionTable {
     pub(crate) fn hash(&self) -> u64 {
         let parts =
             [self.locks.hash(), self.wills.hash(), self.handlers.hash(), self.unused.hash()];
-        parts.into_iter().chain([self.messaging.hash()]).fold(self.sum.value(), u64::wrapping_add)
+        let others = [self.messaging.hash(), self.backlog.hash()];
+        parts.into_iter().chain(others).fold(self.sum.value(), u64::wrapping_add)
     }
 
     /// The principal of a session; empty if it is anonymous or has ended.
@@ -306,6 +312,13 @@ impl SessionTable {
         Ok(())
     }
 
+    /// Lets a new session share the memory of its roles with its neighbour, if they are equal.
+    pub(crate) fn share_roles(&self, session: &mut Session) {
+        if let Some((_, neighbour)) = self.by_id.get_prev(&session.id) {
+            session.share_roles(neighbour);
+        }
+    }
+
     /// Adds a session; there is none of its identifier.
     pub(crate) fn insert(&mut self, session: Session) {
         for item in session.items() {
@@ -324,13 +337,13 @@ impl SessionTable {
 
     /// Changes a session in anything but its answers.
     pub(crate) fn change(&mut self, id: SessionId, change: impl FnOnce(&mut Session)) {
-        let Some(session) = self.by_id.get_mut(&id) else { return };
-        let session = Arc::make_mut(session);
+        let Some(shared) = self.by_id.get_mut(&id) else { return };
+        let session = Arc::make_mut(shared);
         let (before, usage) = ((session.host, session.state), session.usage());
         self.sum.remove(session.record_item());
         change(session);
         self.sum.add(session.record_item());
-        let after = session.clone();
+        let after = Arc::clone(shared);
         self.account(after.principal(), usage, after.usage());
         if let Some(until_ms) = after.profile().valid_until_ms() {
             match validity(&after) {

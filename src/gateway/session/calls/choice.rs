@@ -136,7 +136,7 @@ fn chosen_properties(
     keys: &[String],
 ) -> BTreeMap<String, String> {
     let seen = FilteredSession::of(sender, view.configuration().members());
-    let own = || sender.properties().keys().map(String::as_str);
+    let own = || sender.properties().keys();
     let computed = ["$SessionId", "$ServerName", "$Roles"];
     let keys = keys.iter().flat_map(|key| -> Vec<&str> {
         match key.as_str() {

@@ -203,7 +203,7 @@ async fn former_session(
     let find = || {
         let view = context.replication.shared_view();
         let former = view.sessions().of_client(client_id, principal)?;
-        let protocol = former.properties().get(PROTOCOL).map(String::as_str);
+        let protocol = former.properties().get(PROTOCOL);
         (protocol == Some(identity.protocol)).then(|| former.clone())
     };
     // The log refuses to move a session that has a newer connection, but would replace it and delete its will.

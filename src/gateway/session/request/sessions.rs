@@ -212,7 +212,8 @@ fn describe(names: &NodeNames, session: &Session) -> SessionInfo {
 }
 
 fn info(session: SessionId, epoch: u32, profile: &Profile, node: String) -> SessionInfo {
-    let Profile { principal, roles, properties, .. } = profile.clone();
+    let (principal, roles) = (profile.principal.to_string(), profile.roles.to_vec());
+    let properties = profile.properties.to_map();
     SessionInfo { session, epoch, principal, roles, properties, node }
 }
 
@@ -341,15 +342,15 @@ fn change_of(changed: &ChangedSession, names: &NodeNames) -> SessionChanged {
         SessionChange::Changed { before } => {
             let now = &changed.profile.properties;
             let former = before.properties.iter();
-            let former = former.filter(|(key, value)| now.get(*key) != Some(*value));
+            let former = former.filter(|(key, value)| now.get(key) != Some(*value));
             SessionChanged::Changed(FormerProperties {
-                values: former.map(|(key, value)| (key.clone(), value.clone())).collect(),
+                values: former.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
                 new: now
                     .keys()
-                    .filter(|key| !before.properties.contains_key(*key))
-                    .cloned()
+                    .filter(|key| !before.properties.contains_key(key))
+                    .map(str::to_owned)
                     .collect(),
-                roles: before.roles.clone(),
+                roles: before.roles.to_vec(),
             })
         }
         SessionChange::Closed(reason) => {

@@ -160,7 +160,7 @@ impl Session {
             buffers,
             unanswered_work: UnansweredWork::default(),
             large_commands: BTreeMap::new(),
-            address: record.properties().get(CLIENT_ADDRESS).map_or("", String::as_str).into(),
+            address: record.properties().get(CLIENT_ADDRESS).unwrap_or("").into(),
             client_id: record.client().map(Arc::from),
             client,
             commands,

@@ -181,8 +181,8 @@ async fn a_backend_gives_its_users_only_its_ticket_roles() {
         let session = view.session(id).unwrap();
         assert_eq!(session.principal(), "shop:ann");
         assert_eq!(session.roles(), ["USER"]);
-        assert_eq!(session.properties()["Tenant"], "a");
-        assert_eq!(session.properties()["$Granted"], "Tenant");
+        assert_eq!(session.properties().get("Tenant"), Some("a"));
+        assert_eq!(session.properties().get("$Granted"), Some("Tenant"));
     }
 
     // The browser of a user whose stream is closed cannot return with its ticket.

@@ -78,10 +78,17 @@ impl Body {
 
     /// Lends the next text to `read`, without a copy.
     fn with_text<T>(&mut self, read: impl FnOnce(&str) -> T) -> Result<T, RestoreError> {
-        let length = self.u32()? as usize;
-        let text = self.bytes.get(..length).ok_or_else(|| self.short())?;
-        let result = read(std::str::from_utf8(text).map_err(|_| self.illegal("text"))?);
-        self.bytes.advance(length);
+        self.with_texts(|texts| texts.text().map(read))
+    }
+
+    /// The same for several.
+    pub(super) fn with_texts<T>(
+        &mut self,
+        read: impl FnOnce(&mut Texts<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
+        let mut texts = Texts { kind: self.kind, rest: &self.bytes };
+        let result = read(&mut texts)?;
+        self.bytes.advance(self.bytes.len() - texts.rest.len());
         Ok(result)
     }
 
@@ -97,16 +104,51 @@ impl Body {
     }
 
     pub(super) fn texts(&mut self) -> Result<Vec<String>, RestoreError> {
-        // Grows by what is there: a claimed count allocates nothing.
-        (0..self.u32()?).map(|_| self.text()).collect()
+        self.with_texts(|texts| texts.list(|it| it.text().map(str::to_owned)))
     }
 
     pub(super) fn pairs(&mut self) -> Result<Vec<(String, String)>, RestoreError> {
         (0..self.u32()?).map(|_| Ok((self.text()?, self.text()?))).collect()
     }
+}
 
-    pub(super) fn selector(&mut self) -> Result<Selector, RestoreError> {
+/// The texts with which a body continues.
+pub(super) struct Texts<'a> {
+    kind: u8,
+    rest: &'a [u8],
+}
+
+impl<'a> Texts<'a> {
+    /// A length or a count.
+    fn number(&mut self) -> Result<usize, RestoreError> {
+        let number = self.rest.try_get_u32_le().map(|number| number as usize);
+        number.map_err(|_| RestoreError::Length { kind: self.kind })
+    }
+
+    pub(super) fn text(&mut self) -> Result<&'a str, RestoreError> {
+        let (length, kind) = (self.number()?, self.kind);
+        let text = self.rest.split_off(..length).ok_or(RestoreError::Length { kind })?;
+        std::str::from_utf8(text).map_err(|_| RestoreError::Illegal { kind, field: "text" })
+    }
+
+    /// Reads a count and as many elements. A claimed count allocates little.
+    pub(super) fn list<T>(
+        &mut self,
+        element: impl Fn(&mut Self) -> Result<T, RestoreError>,
+    ) -> Result<Vec<T>, RestoreError> {
+        let count = self.number()?;
+        let mut list = Vec::with_capacity(count.min(16));
+        for _ in 0..count {
+            list.push(element(self)?);
+        }
+        Ok(list)
+    }
+
+    /// Reads a selector. If it has the text of `known`, it shares the memory of that one and is not parsed again.
+    pub(super) fn selector(&mut self, known: Option<&Selector>) -> Result<Selector, RestoreError> {
         let text = self.text()?;
-        Selector::parse(&text).map_err(|_| self.illegal("selector"))
+        let selector = known.filter(|known| known.as_str() == text).cloned();
+        let selector = selector.or_else(|| Selector::parse(text).ok());
+        selector.ok_or(RestoreError::Illegal { kind: self.kind, field: "selector" })
     }
 }

@@ -6,6 +6,7 @@ mod error;
 mod security;
 mod sessions;
 mod specifications;
+mod subscriptions;
 mod topics;
 mod views;
 
@@ -15,8 +16,9 @@ use bytes::{Buf, Bytes};
 
 use self::body::Body;
 use self::security::UnfinishedSecurity;
-use self::sessions::Unfinished;
+use self::sessions::{Precedent, Unfinished};
 use self::specifications::RecentSpecifications;
+use self::subscriptions::UnfinishedMessaging;
 use super::{VERSION, VERSION_OLDEST, kind};
 use crate::id::TopicId;
 use crate::machine::Machine;
@@ -54,6 +56,8 @@ pub(super) struct Reader {
     specifications: RecentSpecifications,
     /// The session whose items are being read.
     session: Option<Unfinished>,
+    precedent: Precedent,
+    messaging: UnfinishedMessaging,
     security: UnfinishedSecurity,
     end: Option<End>,
 }
@@ -130,6 +134,9 @@ impl Reader {
         if !of_session {
             self.finish_session()?;
         }
+        if !matches!(kind, kind::MESSAGING | kind::SUBSCRIPTION) {
+            self.finish_messaging();
+        }
         match kind {
             kind::HEAD => self.head(body),
             kind::IDENTITY..=kind::PRINCIPAL => self.configuration(body),
@@ -163,6 +170,10 @@ impl Reader {
             kind::MESSAGE_TOPIC => self.message_topic(body),
             kind::BACKUP => self.backup(body),
             kind::CAPACITY => self.capacity(body),
+            kind::BACKLOG => {
+                let restored = self.machine.sessions.restore_backlog(&body.rest());
+                restored.ok_or_else(|| body.illegal("backlog"))
+            }
             kind::KEYED_ANSWER => {
                 let is_new = KeyedAnswer::decode(&body.rest())
                     .is_some_and(|it| self.machine.keys.insert(it));
@@ -237,7 +248,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         // A local log has it at a lower feature level.
         kind::CAPACITY => (WITH_CONTROL, kind::HEAD..=kind),
         kind::VIEW..=kind::WAITING | kind::PASSING => (WITH_VIEWS, kind::VIEWS..=kind),
-        kind::KEYED_ANSWER => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::BACKLOG | kind::KEYED_ANSWER => (WITH_VIEWS, kind::HEAD..=kind),
         kind::WORK_QUEUE | kind::JOB => (WITH_VIEWS, kind::HEAD..=kind::JOB),
         kind::END => (VERSION_OLDEST, kind::HEAD..=u8::MAX),
         _ => return false,

@@ -1,12 +1,11 @@
 //! Sessions with their selections, listeners and answers, and what they hold: locks, wills and handlers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Buf;
 use imbl::OrdMap;
 
-use super::body::Body;
+use super::body::{Body, Texts};
 use super::error::RestoreError;
 use super::{Reader, WITH_CONTROL, WITH_SECURITY};
 use crate::id::{Index, NodeId, Position, SessionId};
@@ -18,16 +17,13 @@ use crate::session::answered::{ANSWERS_MAX, AnsweredRing};
 use crate::session::handlers::{Handler, HandlerKind};
 use crate::session::locks::Lock;
 use crate::session::messaging::queue::QueuedMessage;
-use crate::session::messaging::receipts::Receipts;
 use crate::session::messaging::remainders::Remainder;
-use crate::session::messaging::{Messaging, Subscription, SubscriptionOptions};
 use crate::session::profile::Profile;
+use crate::session::properties::Properties;
 use crate::session::record::{Host, Restored, Session};
 use crate::session::secrets::Secrets;
 use crate::session::state::SessionState;
-use crate::session::table::EndedMember;
 use crate::session::wills::{PendingWill, Will, WillMark};
-use crate::topic::path::TopicPath;
 use crate::topic::update_options::UpdateOptions;
 use crate::topic::value::{TypedValue, own};
 
@@ -37,6 +33,13 @@ pub(super) struct Unfinished {
     session: Session,
     selections: Selections,
     listeners: Vec<(u32, Selections)>,
+}
+
+/// The parts of the previous session that the next one shares if it has the same, as the devices of a fleet do.
+#[derive(Debug, Default)]
+pub(super) struct Precedent {
+    roles: Arc<[String]>,
+    selections: Arc<Selections>,
 }
 
 impl Reader {
@@ -76,20 +79,26 @@ impl Reader {
         if last >= 1 << 62 || session == SessionId::CLUSTER {
             return Err(body.illegal("number"));
         }
-        let principal = body.text()?;
-        let roles = body.texts()?;
-        let properties = body.pairs()?.into_iter().collect::<BTreeMap<_, _>>();
-        let profile = Profile::new(principal, roles, properties, reconnect_timeout_ms, opened);
+        let profile = body.with_texts(|texts| {
+            let (principal, names) = (texts.text()?.into(), texts.list(Texts::text)?);
+            let roles = &mut self.precedent.roles;
+            if **roles != *names {
+                *roles = names.into_iter().map(str::to_owned).collect();
+            }
+            let properties = Properties::of(texts.list(|it| Ok((it.text()?, it.text()?)))?);
+            Ok(Profile::of(principal, Arc::clone(roles), properties, reconnect_timeout_ms, opened))
+        })?;
         let restored = Restored {
             epoch,
             role_version,
-            secrets: Secrets { current, previous, earlier },
+            secrets: Secrets::new(current, previous, earlier),
             state,
             selected_by_others,
             rights_since,
             ring: AnsweredRing::restored(last),
         };
-        let session = Session::restored(session, profile, host, restored);
+        let mut session = Session::restored(session, profile, host, restored);
+        session.estimates = self.machine.session_estimates();
         let selections = Selections::default();
         self.session = Some(Unfinished { session, selections, listeners: Vec::new() });
         Ok(())
@@ -101,15 +110,18 @@ impl Reader {
         match body.kind {
             kind::SELECTION => {
                 let select = body.flags(1, "select")? == 1;
-                let scope = body.text()?;
-                let selector = body.selector()?;
-                let restored = unfinished.selections.restore(&scope, select, selector);
+                let restored = body.with_texts(|texts| {
+                    let scope = texts.text()?;
+                    let (name, known) = self.precedent.selections.first_of(scope).unzip();
+                    let name = name.map_or_else(|| scope.into(), Arc::clone);
+                    Ok(unfinished.selections.restore(name, select, texts.selector(known)?))
+                })?;
                 restored.map_err(|_| body.illegal("selection"))
             }
             kind::LISTENING => {
                 let listener = body.u32()?;
                 let select = body.flags(1, "select")? == 1;
-                let selector = body.selector()?;
+                let selector = body.with_texts(|texts| texts.selector(None))?;
                 let entries = unfinished.listener(listener);
                 entries.restore("", select, selector).map_err(|_| body.illegal("listener"))
             }
@@ -139,6 +151,7 @@ impl Reader {
                 field: "list of listeners",
             });
         }
+        self.precedent.selections = Arc::clone(session.selections());
         self.machine.sessions.insert(session);
         Ok(())
     }
@@ -192,7 +205,7 @@ impl Reader {
         let session = SessionId(body.u64()?);
         let (due_ms, delay_ms) = (body.u64()?.checked_sub(1), body.u64()?);
         let flags = body.u8()?;
-        let path = TopicPath::parse(&body.text()?).map_err(|_| body.illegal("path"))?;
+        let path = body.path()?;
         let (options, flags) =
             UpdateOptions::take(flags, &mut body.bytes).map_err(|_| body.illegal("headers"))?;
         let (removes_topic, flags) =
@@ -213,38 +226,6 @@ impl Reader {
         match self.machine.sessions.restore_unused(opened, session) {
             true => Ok(()),
             false => Err(body.illegal("session")),
-        }
-    }
-
-    pub(super) fn messaging(&mut self, body: &mut Body) -> Result<(), RestoreError> {
-        let (session, sessions) = (SessionId(body.u64()?), &mut self.machine.sessions);
-        if sessions.get(session).is_none() || sessions.messaging(session).is_some() {
-            return Err(body.illegal("session"));
-        }
-        let mut messaging = Messaging::default();
-        messaging.record(Receipts::take(&mut body.bytes).ok_or_else(|| body.illegal("receipts"))?);
-        while let Ok(number) = body.bytes.try_get_u16_le() {
-            messaging.set_unreleased(number, true);
-        }
-        sessions.set_messaging(session, messaging, None);
-        Ok(())
-    }
-
-    pub(super) fn subscription(&mut self, body: &mut Body) -> Result<(), RestoreError> {
-        let (session, name, subscription) = take_subscription(body)?;
-        match self.machine.sessions.restore_subscription(session, &name, subscription) {
-            true => Ok(()),
-            false => Err(body.illegal("subscription")),
-        }
-    }
-
-    pub(super) fn ended_member(&mut self, body: &mut Body) -> Result<(), RestoreError> {
-        let principal = body.text()?.into();
-        let (session, name, subscription) = take_subscription(body)?;
-        let member = EndedMember { session, principal, name: name.into(), subscription };
-        match self.machine.sessions.restore_ended_member(&member) {
-            true => Ok(()),
-            false => Err(body.illegal("subscription")),
         }
     }
 
@@ -284,22 +265,13 @@ impl Reader {
         let kind =
             HandlerKind::from_code(body.u8()?).ok_or_else(|| body.illegal("handler kind"))?;
         let since = Index(body.u64()?);
-        let path = TopicPath::parse(&body.text()?).map_err(|_| body.illegal("path"))?;
+        let path = body.path()?;
         let handler = Handler { since, properties: body.texts()? };
         match self.machine.sessions.restore_handler(session, kind, path.as_str(), handler) {
             true => Ok(()),
             false => Err(body.illegal("handler")),
         }
     }
-}
-
-fn take_subscription(body: &mut Body) -> Result<(SessionId, String, Subscription), RestoreError> {
-    let session = SessionId(body.u64()?);
-    let (since, renewed) = (Index(body.u64()?), Index(body.u64()?));
-    let flags = body.flags(7, "flags")?;
-    let (options, is_ended) = (SubscriptionOptions::of(flags, body.u64()?), flags & 4 != 0);
-    let (name, selector) = (body.text()?, body.selector()?);
-    Ok((session, name, Subscription { since, renewed, is_ended, selector, options }))
 }
 
 impl Unfinished {

@@ -85,7 +85,7 @@ pub(super) fn put_topic(record: &mut BytesMut, topic: &Topic) {
     }
     record.put_u8(info.specification.topic_type().code());
     let properties = info.specification.properties();
-    put_pairs(record, properties.len(), &properties);
+    put_pairs(record, properties.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     put_text(record, info.path.as_str());
     if let Some(hold) = topic.stream() {
         record.put_u64_le(hold.id.0);
@@ -118,7 +118,7 @@ pub(super) fn put_session(record: &mut BytesMut, session: &Session) {
     record.put_slice(&secrets.current);
     let detached_at_ms = session.detached_at_ms();
     let has_previous = u8::from(secrets.previous.is_some());
-    let has_earlier = u8::from(!secrets.earlier.is_empty());
+    let has_earlier = u8::from(!secrets.earlier().is_empty());
     let is_detached = u8::from(detached_at_ms.is_some());
     let selected_by_others = session.selected_by_others();
     let has_selected = u8::from(selected_by_others != 0);
@@ -129,9 +129,9 @@ pub(super) fn put_session(record: &mut BytesMut, session: &Session) {
     if let Some(previous) = &secrets.previous {
         record.put_slice(previous);
     }
-    if !secrets.earlier.is_empty() {
-        record.put_u8(secrets.earlier.len() as u8);
-        record.put_slice(secrets.earlier.as_flattened());
+    if !secrets.earlier().is_empty() {
+        record.put_u8(secrets.earlier().len() as u8);
+        record.put_slice(secrets.earlier().as_flattened());
     }
     if let Some(at_ms) = detached_at_ms {
         record.put_u64_le(at_ms);
@@ -149,7 +149,7 @@ pub(super) fn put_session(record: &mut BytesMut, session: &Session) {
     record.put_u64_le(session.answered().last());
     put_text(record, session.principal());
     put_texts(record, session.roles());
-    put_pairs(record, session.properties().len(), session.properties());
+    put_pairs(record, session.properties().iter());
 }
 
 pub(super) fn put_selection(record: &mut BytesMut, scope: &str, entry: &Selection) {
@@ -470,12 +470,8 @@ fn put_texts(record: &mut BytesMut, texts: &[String]) {
     texts.iter().for_each(|text| put_text(record, text));
 }
 
-fn put_pairs<'a>(
-    record: &mut BytesMut,
-    count: usize,
-    pairs: impl IntoIterator<Item = (&'a String, &'a String)>,
-) {
-    record.put_u32_le(count as u32);
+fn put_pairs<'a>(record: &mut BytesMut, pairs: impl Iterator<Item = (&'a str, &'a str)> + Clone) {
+    record.put_u32_le(pairs.clone().count() as u32);
     for (key, value) in pairs {
         put_text(record, key);
         put_text(record, value);

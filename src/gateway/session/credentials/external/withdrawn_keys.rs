@@ -72,7 +72,8 @@ fn search(view: &Machine, now_ms: u64) -> Vec<SessionId> {
         let keys = current.get(session.principal().split_once(':')?.0)?;
         let key = session.properties().get(SIGNING_KEY)?;
         // An MQTT session outlives its token, and must survive an ordinary rotation while its device is away.
-        (!keys.contains(key) && session.profile().valid_until_ms()? > now_ms).then(|| session.id())
+        (!keys.iter().any(|it| it == key) && session.profile().valid_until_ms()? > now_ms)
+            .then(|| session.id())
     };
     view.sessions().iter().filter_map(withdrawn).collect()
 }

@@ -191,8 +191,8 @@ fn put_session(record: &mut Vec<u8>, changed: &ChangedSession) {
 
 fn put_profile(record: &mut Vec<u8>, profile: &Profile) {
     put_bytes(record, profile.principal.as_bytes());
-    put_list(record, &profile.roles, |record, role| put_bytes(record, role.as_bytes()));
-    let properties = profile.properties.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    put_list(record, profile.roles.iter(), |record, role| put_bytes(record, role.as_bytes()));
+    let properties = profile.properties.iter();
     put_list(record, properties, put_pair);
     record.put_u64_le(profile.reconnect_timeout_ms);
     record.put_u64_le(profile.opened.0);
