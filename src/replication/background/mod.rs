@@ -1,8 +1,8 @@
 //! Background tasks: quorum watch, pace of the consensus engine, node state, cluster commands, snapshots and purge, search
 //! for damage, fitness of the other voters, common time, metrics.
 
+pub(super) mod clock_comparison;
 pub(super) mod cluster_duties;
-pub(super) mod common_time;
 pub(super) mod configured_quorum;
 mod figures;
 mod lag;

@@ -30,7 +30,7 @@ use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
-use crate::background::common_time::Standing;
+use crate::background::clock_comparison::Standing;
 use crate::background::oldest_entry::OldestEntry;
 use crate::background::quorum_watch::QuorumView;
 use crate::backlog::{Backlog, WaitingClients};

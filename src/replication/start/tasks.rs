@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 use super::assembly::{Assembly, Voting};
-use crate::background::common_time;
+use crate::background::clock_comparison;
 use crate::background::configured_quorum::QuorumGate;
 use crate::background::node_state::NodeStateWatch;
 use crate::background::pace_keeper::PaceKeeper;
@@ -205,7 +205,7 @@ impl Assembly {
         };
         group.spawn("lifecycle", lifecycle.run(comparison, group.stop_signal()));
         group.spawn_until_stop("voter watch", voter_watch::run(Arc::clone(core)));
-        group.spawn_until_stop("common time", common_time::run(Arc::clone(core)));
+        group.spawn_until_stop("common time", clock_comparison::run(Arc::clone(core)));
     }
 
     /// Starts what the directory remembers over a restart.

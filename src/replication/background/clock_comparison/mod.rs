@@ -1,6 +1,6 @@
 //! Compares the voters' clocks, and sets this node's wall time to their common time.
 //!
-//! Between two rounds the monotonic clock carries the common time, so a jump of this machine's clock has no effect of its own.
+//! Between two rounds the monotonic clock carries the common time, so a jump of this machine's clock alone has no effect.
 
 mod estimate;
 
