@@ -37,7 +37,7 @@ pub(crate) struct Subject {
     pub(crate) is_bounded: bool,
 }
 
-pub(crate) const SUBJECTS: [Subject; 13] = [
+pub(crate) const SUBJECTS: [Subject; 14] = [
     Subject {
         name: "empty",
         state: State::empty,
@@ -153,6 +153,12 @@ pub(crate) const SUBJECTS: [Subject; 13] = [
         name: "shares and views",
         state: State::of_shares_and_views,
         kinds: &[("set", set), ("message", message), ("will", publish_will)],
+        is_bounded: true,
+    },
+    Subject {
+        name: "fleet",
+        state: State::of_fleet,
+        kinds: &[("script", change_fleet)],
         is_bounded: true,
     },
     Subject {
@@ -473,6 +479,17 @@ fn replace_hashes(_: &State, [count, ..]: Genes) -> Option<Command> {
     };
     let replacements = (0..size(count, ReplaceHashes::REPLACEMENTS_MAX)).map(replacement).collect();
     Some(Command::ReplaceHashes(ReplaceHashes { replacements }))
+}
+
+/// The command does as large a page of sessions as those that continue it.
+fn change_fleet(state: &State, [statement, ..]: Genes) -> Option<Command> {
+    let scripts = [
+        r#"assign roles "fleet" ["OPERATOR"]"#,
+        r#"remove principal "fleet""#,
+        r#"set roles for named sessions ["CLIENT"]"#,
+        r#"set "CLIENT" path "other" permissions []"#,
+    ];
+    Some(state.changing((*scripts.get(statement as usize % scripts.len())?).to_owned()))
 }
 
 fn change_security(state: &State, [statement, count, ..]: Genes) -> Option<Command> {

@@ -123,6 +123,20 @@ impl State {
         state
     }
 
+    /// Far more sessions than a page. Half of them share a principal, and each of the others has its own.
+    pub(crate) fn of_fleet(divisor: usize) -> Self {
+        let mut state = Self::empty(divisor);
+        let add = format!(r#"add principal "fleet" hash "{HASH}" ["ADMINISTRATOR"]"#);
+        state.must(SessionId::CLUSTER, state.changing(add));
+        for session in state.others(100_000) {
+            let principal =
+                if session.0 % 2 == 0 { "fleet".to_owned() } else { format!("device {session}") };
+            let (seen, opening) = (state.machine.applied(), state.opening(session, &principal));
+            state.must(SessionId::CLUSTER, Command::OpenSession(OpenSession { seen, ..opening }));
+        }
+        state
+    }
+
     /// A page of sessions with the largest wills. Each waits for nearly as many locks as it may, which the sender holds.
     pub(crate) fn of_locks_and_wills(divisor: usize) -> Self {
         let mut state = Self::empty(divisor);
@@ -230,7 +244,7 @@ impl State {
         self.changing(numbers.map(line).collect())
     }
 
-    fn changing(&self, script: String) -> Command {
+    pub(super) fn changing(&self, script: String) -> Command {
         Command::ChangeSecurity(ChangeSecurity {
             id: 0,
             expected: self.machine.configuration().security().version(),

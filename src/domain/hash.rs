@@ -120,6 +120,8 @@ pub(crate) enum ItemKind {
     Job = 91,
     /// How far the sequences of locks are ahead of the log.
     LockLead = 100,
+    /// A change of the rules that has not reached all sessions, and its progress.
+    Backlog = 101,
     OwnerNeedsPermission = 150,
 }
 

@@ -1,38 +1,34 @@
 //! Change who may connect and who may do what, by a script.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::authors::Authors;
-use super::close_session::end;
-use super::credentials::{end_all, follow_credentials};
-use super::withdraw::{all_concerned, withdraw};
+use super::follow_rules::{begin_following, check_backlog};
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::Choices;
 use crate::command::target::Target;
-use crate::command::{CommandError, ControlSessions, Sender, SessionControl};
+use crate::command::{CommandError, Sender};
 use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
-use crate::effect::{CloseReason, Effect, SessionChange};
+use crate::effect::Effect;
 use crate::id::SessionId;
+use crate::legacy::follow_at_once;
 use crate::limits;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::logins::Revocation;
 use crate::security::permission::GlobalPermission;
-use crate::security::permission::Safeguard;
 use crate::security::revisions::Revision;
 use crate::security::script::{Script, Statement};
-use crate::security::store::{PRINCIPAL_REMOVED, RoleChange, RoleChanges, SecurityStore};
-use crate::session::profile::ProfileChange;
-use crate::session::record::Session;
-use crate::session::state::SessionInput;
+use crate::security::store::SecurityStore;
 use crate::session::table::SessionTable;
+use crate::session::table::backlog::consequences::Consequences;
 use crate::topic::tree::TopicTree;
 use crate::views::ViewTable;
 
@@ -173,36 +169,43 @@ impl ChangeSecurity {
     ) -> Decision {
         let before = configuration.security().clone();
         let outcome = self.change(configuration, context, effects)?;
+        if outcome != Outcome::Done {
+            return Ok(outcome);
+        }
         let now = configuration.security().clone();
-        if context.rules.sessions_follow_principals
-            && let Some(revision) = now.revisions().next_back().filter(|_| outcome == Outcome::Done)
+        let removed = now.revisions().next_back().map(|it| removed_by(&it.script));
+        let removed = removed.unwrap_or_default();
+        if !context.rules.sessions_follow_in_pages {
+            follow_at_once(&before, &removed, topics, sessions, configuration, effects);
+            return Ok(outcome);
+        }
+        let mut consequences =
+            Consequences::of_rules(before.store(), now.store(), &removed, sessions);
+        consequences.changes_permissions = before.rights_version() != now.rights_version();
+        // The sessions of an expired token end with the reason of their expiry.
+        let withdrawn = before.store().all_tokens().filter(|(hash, token)| {
+            token.until_ms > context.wall_time_ms && now.store().token(hash).is_none()
+        });
+        let candidates = consequences.withdraw_tokens(before.store(), withdrawn, sessions);
+        if let Err(reason) = check_backlog(&consequences, 0, sessions) {
+            configuration.restore_security(before);
+            effects.discard();
+            return Err(reason);
+        }
+        if let Some(effect) =
+            (Authors { topics, views, configuration }).follow(before.store(), &removed)
         {
-            follow_removals(before.store(), now.store(), &revision.script, sessions, effects);
-            follow_providers(before.store(), now.store(), sessions, effects);
+            effects.push(effect);
         }
-        if context.rules.withdrawals_end_sessions {
-            follow_credentials(
-                before.store(),
-                now.store(),
-                context.wall_time_ms,
-                sessions,
-                effects,
-            );
-        }
-        if context.rules.authors_have_present_roles {
-            let newest = now.revisions().next_back().filter(|_| outcome == Outcome::Done);
-            let removed = newest.map(|it| removed_by(&it.script)).unwrap_or_default();
-            if let Some(effect) =
-                (Authors { topics, views, configuration }).follow(before.store(), &removed)
-            {
-                effects.push(effect);
-            }
-        }
-        let has_roles = follow_roles(before.store(), now.store(), sessions, effects);
-        if has_roles || before.rights_version() != now.rights_version() {
-            withdraw(&all_concerned(sessions), topics, sessions, configuration, effects);
-        }
-        Ok(outcome)
+        begin_following(
+            consequences,
+            &candidates,
+            topics,
+            sessions,
+            configuration,
+            context,
+            effects,
+        )
     }
 
     /// Changes the rules alone.
@@ -289,128 +292,4 @@ fn end_console_logins(before: &SecurityStore, configuration: &mut Configuration)
             configuration.console_tokens_mut().remove_of(name);
         }
     }
-}
-
-/// Marks the sessions of principals that a script has removed, and ends marked sessions, without their wills, when their
-/// principal's name is added again. Otherwise they would get the roles of the new principal, which could also resume them.
-/// Sessions that an authentication handler has opened under a new principal's name have no mark, and continue.
-fn follow_removals(
-    before: &SecurityStore,
-    now: &SecurityStore,
-    script: &str,
-    sessions: &mut SessionTable,
-    effects: &mut Effects<'_>,
-) {
-    let named = removed_by(script);
-    if effects.rules.certificates_end_with_principal && !named.is_empty() {
-        let has_lost_backend = |session: &&Session| {
-            let backend = session.principal().split_once(':').map(|(backend, _)| backend);
-            backend.is_some_and(|it| named.contains(it))
-                && before.is_ticket_user(session.principal())
-        };
-        end_all(
-            sessions.iter().filter(has_lost_backend).map(Session::id).collect(),
-            sessions,
-            effects,
-        );
-    }
-    let existence = |name: &str| (before.principal(name).is_some(), now.principal(name).is_some());
-    let is_changed = |name: &&Arc<str>| {
-        let (existed, exists) = existence(name);
-        existed != exists || named.contains(&***name)
-    };
-    let changed: BTreeSet<Arc<str>> = sessions.principals().filter(is_changed).cloned().collect();
-    if changed.is_empty() {
-        return;
-    }
-    let concerned: Vec<_> = (sessions.iter())
-        .filter(|session| changed.contains(session.principal()))
-        .map(|session| (session.id(), session.profile().clone()))
-        .collect();
-    let set = [(PRINCIPAL_REMOVED.to_owned(), "true".to_owned())].into();
-    let mark = ProfileChange { set, ..ProfileChange::default() };
-    for (id, before) in concerned {
-        let (existed, exists) = existence(&before.principal);
-        if existed && sessions.wills().get(id).is_some_and(|it| it.will.is_message()) {
-            // It ends with its roles, and so keeps its will. Otherwise its device would be shown as online for ever.
-            end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
-        } else if exists && (existed || before.properties.contains_key(PRINCIPAL_REMOVED))
-            || existed && now.safeguards().has(Safeguard::RemovalEndsSessions)
-        {
-            // Deleting frees memory, so there is always room for it.
-            let _deleted = sessions.set_will(id, None);
-            end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
-        } else if existed && let Some(marked) = before.changed(&mark) {
-            sessions.change(id, |session| session.set_profile(marked));
-            if let Some(session) = sessions.get(id) {
-                effects.push(Effect::of_session(session, SessionChange::Changed { before }));
-            }
-        }
-    }
-}
-
-/// Ends the sessions whose principals have got or lost an issuer or authority. Otherwise the roles of such a session would
-/// follow rules under which its client has not logged in.
-fn follow_providers(
-    before: &SecurityStore,
-    now: &SecurityStore,
-    sessions: &mut SessionTable,
-    effects: &mut Effects<'_>,
-) {
-    let is_changed = |name: &str| before.split_external(name) != now.split_external(name);
-    if !sessions.principals().any(|name| is_changed(name)) {
-        return;
-    }
-    let concerned = sessions.iter().filter(|session| is_changed(session.principal()));
-    end_all(concerned.map(Session::id).collect(), sessions, effects);
-}
-
-/// Open sessions lose the roles that their principal has lost, and get those that it got; true if there are any.
-pub(super) fn follow_roles(
-    before: &SecurityStore,
-    now: &SecurityStore,
-    sessions: &mut SessionTable,
-    effects: &mut Effects<'_>,
-) -> bool {
-    let changes = RoleChanges::between(before, now);
-    let followers = |change| Followers { change, ..Followers::default() };
-    let mut changed: BTreeMap<Arc<str>, Followers> = (sessions.principals())
-        .filter_map(|name| Some((Arc::clone(name), followers(changes.of(name)?))))
-        .collect();
-    if changed.is_empty() {
-        return false;
-    }
-    // The user of a backend, such as `shop:ann`, has only the roles of its ticket.
-    let has_tickets = effects.rules.ticket_users_gain_no_roles;
-    let may_gain = |name: &str| {
-        let is_in_rules = before.principal(name).is_some() || before.split_external(name).is_some();
-        is_in_rules || !has_tickets || !name.contains(':')
-    };
-    for session in sessions.iter() {
-        let Some(followers) = changed.get_mut(session.principal()) else { continue };
-        followers.all.insert(session.id());
-        if may_gain(session.principal()) && followers.change.benefits(session.roles()) {
-            followers.own.insert(session.id());
-        }
-    }
-    for Followers { change: RoleChange { lost, got, .. }, all, own } in changed.into_values() {
-        for (of, change) in [
-            (all, ProfileChange { remove_roles: lost, ..ProfileChange::default() }),
-            (own, ProfileChange { add_roles: got, ..ProfileChange::default() }),
-        ] {
-            let control = ControlSessions { sessions: of, control: SessionControl::Close };
-            // Fewer roles always fit. Sessions without room for more keep those that they have.
-            let _refused = control.change(&change, &BTreeSet::new(), false, sessions, effects);
-        }
-    }
-    true
-}
-
-/// The sessions of a principal whose roles have changed.
-#[derive(Debug, Default)]
-struct Followers {
-    change: RoleChange,
-    all: BTreeSet<SessionId>,
-    /// Those that had at least its former roles.
-    own: BTreeSet<SessionId>,
 }

@@ -94,7 +94,7 @@ impl CloseSession {
 }
 
 /// Applies an input that may end a session; true if it has ended.
-pub(super) fn end(
+pub(crate) fn end(
     sessions: &mut SessionTable,
     effects: &mut Effects<'_>,
     session: SessionId,

@@ -325,7 +325,7 @@ impl ControlSessions {
         Ok(count)
     }
 
-    pub(super) fn change(
+    pub(crate) fn change(
         &self,
         change: &ProfileChange,
         lists: &BTreeSet<&str>,

@@ -181,7 +181,7 @@ struct Judge<'a> {
     known_rights: &'a mut KnownRights,
     /// What the filters of mappings may still take; none once it has not sufficed.
     work: Option<Work>,
-    by_roles: BTreeMap<&'a [String], (RoleRights, Places)>,
+    by_roles: BTreeMap<Arc<[String]>, (RoleRights, Places)>,
     /// The different rights of members, and whether they permit reading the last value that was asked about.
     readers: Vec<Reader>,
     /// The work of looking at members so far.
@@ -193,15 +193,17 @@ type Reader = (Arc<Rights>, Option<(Position, bool)>);
 type Places = BTreeMap<Vec<(String, PathPermissions)>, usize>;
 
 impl Judge<'_> {
-    /// None: its session has ended.
+    /// None: its session has ended, or is about to.
     fn seat(&mut self, member: &Member, group: &Group, above: &[&BranchMapping]) -> Option<Seat> {
         self.choosing_work += SEAT_WORK;
         let session = self.sessions.get(member.session)?;
         let security = self.configuration.security();
-        let (of_roles, places) = self.by_roles.entry(session.roles()).or_insert_with(|| {
-            (self.known_rights.of_roles(security, session.roles()), Places::new())
-        });
-        let rights = of_roles.clone().bound_to(security.store(), Identity::of(session.profile()));
+        let profile = self.sessions.receiving_profile(session)?;
+        let (of_roles, places) =
+            self.by_roles.entry(Arc::clone(&profile.roles)).or_insert_with(|| {
+                (self.known_rights.of_roles(security, &profile.roles), Places::new())
+            });
+        let rights = of_roles.clone().bound_to(security.store(), Identity::of(&profile));
         self.choosing_work += BOUND_PATH_WORK * rights.bound().len();
         let reader = *places.entry(rights.bound().to_vec()).or_insert_with(|| {
             self.readers.push((rights, None));

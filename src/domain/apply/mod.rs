@@ -22,8 +22,8 @@ pub(super) mod begin_lineage;
 pub(super) mod bootstrap_cluster;
 pub(super) mod change_security;
 pub(super) mod close_session;
+mod consequences;
 pub(super) mod control_sessions;
-mod credentials;
 pub(super) mod deal;
 pub(super) mod derive_topics;
 pub(super) mod detach_session;
@@ -31,6 +31,7 @@ pub(super) mod edit_event;
 pub(super) mod expire_sessions;
 #[cfg(test)]
 pub(super) mod fixture;
+pub(super) mod follow_rules;
 pub(super) mod late_wills;
 pub(super) mod listen;
 pub(super) mod move_session;
@@ -161,8 +162,8 @@ macro_rules! table {
             105 = remove_spent_topics::RemoveSpentTopics(topics, sessions, context, effects),
             115 = replace_hashes::ReplaceHashes(configuration),
             120 = set_issuer_keys::SetIssuerKeys(configuration, context, effects),
-            121 = revoke_logins::RevokeLogins(configuration, context),
-            122 = set_console_token::SetConsoleToken(sessions, configuration, context, effects),
+            121 = revoke_logins::RevokeLogins(topics, sessions, configuration, context, effects),
+            122 = set_console_token::SetConsoleToken(topics, sessions, configuration, context, effects),
             130 = transact::Transact(topics, sessions, queues, rights, configuration, context, effects),
             140 = resume_session::ResumeSession(topics, sessions, configuration, effects),
             141 = advance_receipts::AdvanceReceipts(sessions),
@@ -175,6 +176,7 @@ macro_rules! table {
             163 = advance_queues::AdvanceQueues(queues, context),
             170 = set_or_add::SetOrAdd(topics, sessions, context, effects),
             171 = patch_topic::PatchTopic(topics, sessions, context, effects),
+            180 = follow_rules::FollowRules(topics, sessions, rights, configuration, context, effects),
         }
     };
 }

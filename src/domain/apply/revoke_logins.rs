@@ -3,16 +3,17 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
+use super::follow_rules::{begin_following, check_backlog};
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::Choices;
 use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::configuration::Configuration;
-use crate::context::{Context, Decision};
+use crate::context::{Context, Decision, Effects};
 use crate::id::SessionId;
 use crate::limits::{PRINCIPAL_BYTES_MAX, REVOCATIONS_MAX};
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::Rejection;
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::logins::Revocation;
@@ -20,9 +21,10 @@ use crate::security::permission::GlobalPermission;
 use crate::security::script::{Script, Statement};
 use crate::security::store::SecurityStore;
 use crate::session::table::SessionTable;
+use crate::session::table::backlog::consequences::Consequences;
 use crate::topic::tree::TopicTree;
 
-/// Change which credentials of a principal are refused. This makes no version of the rules, and closes no session.
+/// Change which credentials of a principal are refused. This makes no version of the rules.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RevokeLogins {
     /// An external user has the prefix of its issuer, authority or backend.
@@ -150,7 +152,14 @@ impl RevokeLogins {
             && !(self.principal.is_empty() || store.knows(&self.principal))
     }
 
-    pub(crate) fn apply(&self, configuration: &mut Configuration, context: &Context) -> Decision {
+    pub(crate) fn apply(
+        &self,
+        topics: &TopicTree,
+        sessions: &mut SessionTable,
+        configuration: &mut Configuration,
+        context: &Context,
+        effects: &mut Effects<'_>,
+    ) -> Decision {
         if self.principal.len() > PRINCIPAL_BYTES_MAX || self.by.len() > PRINCIPAL_BYTES_MAX {
             return Err(Rejection::TooMany);
         }
@@ -187,7 +196,24 @@ impl RevokeLogins {
                 })
             }
         };
+        let consequences = self.consequences(configuration.security().store(), sessions, context);
+        check_backlog(&consequences, 0, sessions)?;
         configuration.logins_mut().set_revocation(&self.principal, record);
-        Ok(Outcome::Done)
+        begin_following(consequences, &[], topics, sessions, configuration, context, effects)
+    }
+
+    fn consequences(
+        &self,
+        store: &SecurityStore,
+        sessions: &SessionTable,
+        context: &Context,
+    ) -> Consequences {
+        let refuses = matches!(self.change, RevocationChange::Revoke | RevocationChange::Block);
+        if !refuses || !context.rules.sessions_follow_in_pages {
+            return Consequences::default();
+        }
+        // The session that revokes a stored principal has yet to remove its tokens.
+        let spared = self.asked_by.filter(|_| store.principal(&self.principal).is_some());
+        Consequences::of_revocation(store, &self.principal, spared, sessions)
     }
 }

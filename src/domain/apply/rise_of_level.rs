@@ -1,15 +1,16 @@
 //! What changes once in the life of a cluster, when it reaches the level of safe defaults.
 
+use std::collections::BTreeSet;
+
 use super::authors::Authors;
-use super::change_security::follow_roles;
-use super::credentials::end_all;
-use super::withdraw::{all_concerned, withdraw};
+use super::follow_rules::begin_following;
 use crate::configuration::Configuration;
 use crate::context::{Context, Effects};
 use crate::effect::Effect;
 use crate::security::store::PRINCIPAL_REMOVED;
 use crate::session::record::Session;
 use crate::session::table::SessionTable;
+use crate::session::table::backlog::consequences::Consequences;
 use crate::topic::tree::TopicTree;
 use crate::views::ViewTable;
 
@@ -35,13 +36,16 @@ pub(crate) fn adopt_safe_defaults(
     keep_assigned_properties(sessions, configuration);
     configuration.adopt_safe_defaults(context.index, context.wall_time_ms);
     effects.push(Effect::Configuration);
-    let is_removed = |session: &&Session| session.properties().contains_key(PRINCIPAL_REMOVED);
-    end_all(sessions.iter().filter(is_removed).map(Session::id).collect(), sessions, effects);
-    follow_roles(&before, configuration.security().store(), sessions, effects);
     if let Some(effect) = (Authors { topics, views, configuration }).renew() {
         effects.push(effect);
     }
-    withdraw(&all_concerned(sessions), topics, sessions, configuration, effects);
+    let now = configuration.security().store();
+    let mut consequences = Consequences::of_rules(&before, now, &BTreeSet::new(), sessions);
+    // Earlier levels have only marked the sessions of a removed principal.
+    consequences.fatal_property = Some(PRINCIPAL_REMOVED.to_owned());
+    (consequences.needs_all_sessions, consequences.changes_permissions) = (true, true);
+    let _done =
+        begin_following(consequences, &[], topics, sessions, configuration, context, effects);
 }
 
 /// Earlier levels do not record who has set a property. If a rule keeps clients from choosing its value, a controller has.
@@ -53,10 +57,7 @@ fn keep_assigned_properties(sessions: &mut SessionTable, configuration: &Configu
     let marked = |session: &Session| {
         let named = session.properties().iter().filter(|(key, _)| trees.names(key));
         let assigned = named.filter(|(key, value)| store.trusts(key, value) == Some(false));
-        Some((
-            session.id(),
-            session.profile().with_assigned(assigned.map(|(key, _)| &key[..]))?,
-        ))
+        Some((session.id(), session.profile().with_assigned(assigned.map(|(key, _)| key))?))
     };
     for (id, profile) in sessions.iter().filter_map(marked).collect::<Vec<_>>() {
         sessions.change(id, |session| session.set_profile(profile));

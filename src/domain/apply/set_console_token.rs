@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::credentials::end_sessions_of;
+use super::follow_rules::{begin_following, check_backlog};
 use crate::command::CommandError;
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::InternalRules;
@@ -16,7 +16,8 @@ use crate::limits::{CONSOLE_LOGINS_MAX, ClientClass, Demand, FairShare};
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::store::Token;
-use crate::session::table::SessionTable;
+use crate::session::table::backlog::consequences::Consequences;
+use crate::session::table::{PENDING_CHANGES_MAX, SessionTable};
 use crate::topic::tree::TopicTree;
 
 /// Expired tokens that are removed with each new one.
@@ -101,6 +102,7 @@ impl InternalRules for SetConsoleToken {
 impl SetConsoleToken {
     pub(crate) fn apply(
         self,
+        topics: &TopicTree,
         sessions: &mut SessionTable,
         configuration: &mut Configuration,
         context: &Context,
@@ -112,14 +114,23 @@ impl SetConsoleToken {
             return Ok(Outcome::Unchanged);
         }
         let Some(until_ms) = until_ms else {
-            if context.rules.withdrawals_end_sessions
-                && let Some(token) = security.store().token(&hash)
-            {
-                end_sessions_of(security.store(), &[(hash.as_str(), token)], sessions, effects);
-            }
+            let token = security.store().token(&hash).map(|token| (hash.as_str(), token));
+            let token = token.filter(|_| context.rules.withdrawals_end_sessions);
+            let mut consequences = Consequences::default();
+            let candidates = consequences.withdraw_tokens(security.store(), token, sessions);
+            // Any user of the console can log out, and must leave room for the changes of administrators.
+            check_backlog(&consequences, PENDING_CHANGES_MAX / 2, sessions)?;
             configuration.console_tokens_mut().remove(&hash);
             configuration.logins_mut().set_last_logout(context.index.entry());
-            return Ok(Outcome::Done);
+            return begin_following(
+                consequences,
+                &candidates,
+                topics,
+                sessions,
+                configuration,
+                context,
+                effects,
+            );
         };
         // The token would outlive a password that was revoked while it was checked.
         if security.store().principal(&principal).is_none()

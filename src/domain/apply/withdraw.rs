@@ -22,10 +22,9 @@ use crate::session::table::SessionTable;
 use crate::session::wills::Will;
 use crate::topic::tree::TopicTree;
 
-/// The sessions that have anything that can be taken.
-pub(super) fn all_concerned(sessions: &SessionTable) -> BTreeSet<SessionId> {
-    let wills = sessions.wills().iter().map(|(session, _)| session);
-    wills.chain(sessions.locks().sessions()).collect()
+/// Whether a session has anything that can be taken.
+pub(super) fn has_will_or_lock(sessions: &SessionTable, id: SessionId) -> bool {
+    sessions.wills().get(id).is_some() || sessions.locks().of_session(id).next().is_some()
 }
 
 /// Treats a change of a property that a template names as a change of roles: commands that were checked before it are checked
@@ -46,7 +45,19 @@ pub(super) fn follow_binding(
 }
 
 /// Takes what these sessions may not have any more.
-pub(super) fn withdraw(
+pub(crate) fn withdraw(
+    concerned: &BTreeSet<SessionId>,
+    topics: &TopicTree,
+    sessions: &mut SessionTable,
+    configuration: &Configuration,
+    effects: &mut Effects<'_>,
+) {
+    withdraw_by(&mut KnownRights::default(), concerned, topics, sessions, configuration, effects);
+}
+
+/// The same with the rights that are known already.
+pub(super) fn withdraw_by(
+    known: &mut KnownRights,
     concerned: &BTreeSet<SessionId>,
     topics: &TopicTree,
     sessions: &mut SessionTable,
@@ -56,13 +67,11 @@ pub(super) fn withdraw(
     if !configuration.rules().lost_rights_are_withdrawn {
         return;
     }
-    let mut known = KnownRights::default();
     let safeguards = configuration.security().store().safeguards();
     let mut lost = Vec::new();
     for id in concerned {
         let Some(session) = sessions.get(*id) else { continue };
-        if sessions.wills().get(*id).is_none() && sessions.locks().of_session(*id).next().is_none()
-        {
+        if !has_will_or_lock(sessions, *id) {
             continue;
         }
         let rights = known.of(configuration.security(), Identity::of(session.profile()));
@@ -75,7 +84,7 @@ pub(super) fn withdraw(
             }
         }
         let may_keep_will = sessions.wills().get(*id).is_none_or(|pending| {
-            may_set_will(&pending.will, session.profile(), topics, configuration, &mut known)
+            may_set_will(&pending.will, session.profile(), topics, configuration, known)
         });
         if !may_keep_will {
             // Deleting frees memory, so there is always room for it.
@@ -111,10 +120,16 @@ pub(crate) fn withdraw_wills_of_ended(
             Effect::TopicRemoved(topic) => sessions.withdraw_wills_for(topic),
             Effect::Session(ended) if matches!(ended.change, SessionChange::Closed(_)) => {
                 let will = sessions.wills().get(ended.session).map(|it| Arc::clone(&it.will));
-                if let Some(will) = will
-                    && !may_set_will(&will, &ended.profile, topics, configuration, known)
-                {
-                    sessions.take_due_will(ended.session, &will, u64::MAX);
+                if let Some(will) = will {
+                    // The session may have ended before a change of the rules has reached it.
+                    let fate = sessions.fate_of_ended(ended.session, &ended.profile);
+                    let changed = fate.roles.map(|roles| ended.profile.with_roles(roles.into()));
+                    let profile = changed.as_ref().unwrap_or(&ended.profile);
+                    if fate.ending.is_some_and(|it| it.deletes(&will))
+                        || !may_set_will(&will, profile, topics, configuration, known)
+                    {
+                        sessions.take_due_will(ended.session, &will, u64::MAX);
+                    }
                 }
                 if configuration.rules().ended_wills_keep_principal {
                     sessions.record_will_principal(ended.session, &ended.profile.principal);

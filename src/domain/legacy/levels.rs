@@ -107,7 +107,9 @@ fn of_kind(command: &Command) -> FeatureLevel {
         | Command::RecordOverflows(_)
         | Command::ResumeSession(_)
         | Command::TakeJobs(_) => FAIR_SHARES,
-        Command::PatchTopic(_) | Command::SetOrAdd(_) => FeatureLevel::SAFE_DEFAULTS,
+        Command::FollowRules(_) | Command::PatchTopic(_) | Command::SetOrAdd(_) => {
+            FeatureLevel::SAFE_DEFAULTS
+        }
     }
 }
 

@@ -7,10 +7,11 @@
 //! |---|---|
 //! | this one | the rules that change the result of a command |
 //! | `levels.rs` | the level from which the log may contain a command, a property or a statement |
-//! | `prices.rs`, `shares.rs`, `rights.rs` | code that only old rules use |
+//! | `followers.rs`, `prices.rs`, `shares.rs`, `rights.rs` | code that only old rules use |
 //!
 //! A new rule is a field of [`Rules`], its line in `Rules::at`, and a scenario in `tests/`.
 
+mod followers;
 mod levels;
 mod prices;
 mod rights;
@@ -18,6 +19,7 @@ mod shares;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::followers::follow_at_once;
 pub(crate) use self::prices::prices_for;
 pub(crate) use self::rights::keep_former_rights;
 pub(crate) use self::shares::fixed_shares;
@@ -180,6 +182,9 @@ pub struct Rules {
     pub views_keep_order_of_values: bool,
     /// A value or a condition that fits the type of its topic is converted to that type. Earlier the types must be equal.
     pub fitting_values_are_converted: bool,
+    /// A change of the rules or a revocation reaches the sessions in pages. Earlier a change reaches all in its own command, and the
+    /// host of a revocation closes them.
+    pub sessions_follow_in_pages: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -277,6 +282,7 @@ impl Rules {
             full_view_queue_refuses: level >= FeatureLevel::SAFE_DEFAULTS.0,
             views_keep_order_of_values: level >= FeatureLevel::SAFE_DEFAULTS.0,
             fitting_values_are_converted: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            sessions_follow_in_pages: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

@@ -97,6 +97,7 @@ impl Claim {
             | Command::RemoveSpentTopics(_)
             | Command::PublishWill(_)
             | Command::ChangeSecurity(_)
+            | Command::FollowRules(_)
             | Command::Reauthenticate(_)
             | Command::ResumeSession(_)
             | Command::RecordAudit(_)

@@ -144,7 +144,10 @@ impl Machine {
         state_limit: Option<StateLimit>,
         applied: &mut Applied,
     ) {
-        let (index, outcome) = self.apply_one(at, proposal, state_limit, &mut applied.events);
+        let (index, outcome) = match self.sessions.pending_changes() {
+            0 => self.apply_one(at, proposal, state_limit, &mut applied.events),
+            _ => self.apply_after_following(at, proposal, state_limit, &mut applied.events),
+        };
         applied.outcomes.push(Answered { origin: proposal.origin, index, outcome });
     }
 
@@ -181,7 +184,7 @@ impl Machine {
     /// Whether a snapshot of any version would name this state by this hash.
     #[must_use]
     pub fn is_of(&self, state_hash: u64) -> bool {
-        [self.hash(), self.former_hash()].contains(&state_hash)
+        self.hash() == state_hash || self.former_hash() == state_hash
     }
 
     /// The state hash as version 1 of snapshots had it.

@@ -174,6 +174,11 @@ impl LockTable {
         self.by_session.keys().map(|(session, _)| *session)
     }
 
+    /// The first of them from this identifier on.
+    pub(super) fn first_session_from(&self, from: SessionId) -> Option<SessionId> {
+        self.by_session.get_next(&(from, Arc::from(""))).map(|((session, _), _)| *session)
+    }
+
     /// The locks that a session holds or waits for.
     pub fn of_session(&self, session: SessionId) -> impl Iterator<Item = &Arc<str>> {
         let first: Arc<str> = "".into();

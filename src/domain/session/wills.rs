@@ -188,6 +188,11 @@ impl WillTable {
         self.wills.iter().map(|(session, will)| (*session, will))
     }
 
+    /// The first session with a will from this identifier on.
+    pub(super) fn first_from(&self, from: SessionId) -> Option<SessionId> {
+        self.wills.get_next(&from).map(|(session, _)| *session)
+    }
+
     /// The wills that are due at this log time, the longest due first.
     pub fn due(&self, log_time_ms: u64) -> impl Iterator<Item = (SessionId, &Will)> {
         let until = Bound::Included((log_time_ms, SessionId(u64::MAX)));

@@ -2,6 +2,7 @@
 
 mod mappings;
 mod messages;
+mod pages;
 mod resources;
 mod rights;
 mod safe_defaults;
@@ -112,6 +113,7 @@ scenarios! {
     mappings::mappings_have_authors, 9: [true; 5] => [true, false, true, false, false];
     views::full_view_queue_refuses, 9: (None, false) => (Some(Rejection::Overloaded), true);
     views::views_keep_order_of_values, 9: ["stored"] => ["message", "stored"];
+    pages::sessions_follow_in_pages, 9: 0 => 1;
     topics::fitting_values_are_converted, 9:
         [Some(Rejection::IncompatibleValue), Some(Rejection::UnsatisfiedConstraint)] => [None, None];
 }

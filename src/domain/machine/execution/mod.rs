@@ -1,5 +1,6 @@
 //! The way of one command through the machine: admission, rights, the command itself, and what follows from its events.
 
+mod behind;
 mod jobs;
 mod view_queue;
 

@@ -64,6 +64,7 @@
 //! 53 logout    the newest entry that has ended a console login u64, from feature level 7 on
 //! 54 backup    store u64 · entry u64 · snapshot u64 · reported at u64 · wanted snapshot u64 · stopped u64, from feature level 8 on
 //! 55 lock lead entries u64 by which the sequences of locks are ahead of the log, from feature level 9 on
+//! 56 backlog   CBOR (see `session/table/backlog/mod.rs`), from feature level 9 on
 //! 60 keyed     owner u64 · name u128 · request u128 · index u64 · session u64 · request number u64 · log time u64 · outcome,
 //!              from feature level 8 on
 //! 70 work queue CBOR (see `work_queue/queue.rs`), from feature level 8 on
@@ -118,6 +119,7 @@ pub(super) const CONSOLE_TOKEN: u8 = 52;
 pub(super) const LOGOUT: u8 = 53;
 pub(super) const BACKUP: u8 = 54;
 pub(super) const LOCK_LEAD: u8 = 55;
+pub(super) const BACKLOG: u8 = 56;
 pub(super) const KEYED_ANSWER: u8 = 60;
 pub(super) const WORK_QUEUE: u8 = 70;
 pub(super) const JOB: u8 = 71;

@@ -22,7 +22,7 @@ pub use self::issuer::{Issuer, IssuerOptions, TENANT_PLACEHOLDER};
 use self::providers::MappedIssuer;
 pub use self::providers::{Authority, ClaimSource};
 pub use self::quotas::Quota;
-pub(crate) use self::standing::{RoleChange, RoleChanges};
+pub(crate) use self::standing::RoleChanges;
 use self::subjects::SharedSubjects;
 use self::trust::TrustedValues;
 use super::entitlement::RoleLimits;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::SecurityStore;
+use crate::session::table::backlog::consequences::RoleChange;
 
 /// The changes of roles between two versions of the rules.
 #[derive(Debug)]
@@ -11,15 +12,6 @@ pub(crate) struct RoleChanges<'a> {
     now: &'a SecurityStore,
     /// The roles that an issuer or backend can no longer give to any of its users.
     withdrawn: BTreeMap<&'a str, BTreeSet<String>>,
-}
-
-/// How the roles of a principal's sessions, views, policies and mappings change.
-#[derive(Debug, Default)]
-pub(crate) struct RoleChange {
-    pub(crate) lost: BTreeSet<String>,
-    pub(crate) got: BTreeSet<String>,
-    /// The roles that the earlier rules gave to each of its logins.
-    former: Vec<String>,
 }
 
 impl<'a> RoleChanges<'a> {
@@ -57,13 +49,6 @@ impl<'a> RoleChanges<'a> {
         let mut lost = missing_in(&former, &present);
         lost.extend(withdrawn.into_iter().flatten().cloned());
         Some(RoleChange { lost, got: missing_in(&present, &former), former })
-    }
-}
-
-impl RoleChange {
-    /// Whether the holder of these roles gets the new ones. A handler may have let in somebody else of the same name, with other roles.
-    pub(crate) fn benefits(&self, roles: &[String]) -> bool {
-        self.former.iter().all(|role| roles.contains(role))
     }
 }
 

@@ -15,9 +15,12 @@ use quorate_domain::session::record::Session;
 pub struct RightsCache(Mutex<KnownRights>);
 
 impl RightsCache {
-    /// What a session may do in this state.
+    /// What a session may do in this state. A disconnected one is judged as if it had followed the pending changes of the rules.
     pub fn of(&self, view: &Machine, session: &Session) -> Arc<Rights> {
-        self.of_identity(view, Identity::of(session.profile()))
+        match view.sessions().receiving_profile(session) {
+            Some(profile) => self.of_identity(view, Identity::of(&profile)),
+            None => self.of_identity(view, Identity::named("", &[])),
+        }
     }
 
     /// What a client that has just been authenticated may do in this state.

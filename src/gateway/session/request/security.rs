@@ -10,7 +10,9 @@ use crate::session::credentials::external::check_issuer;
 use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::refusal;
-use crate::session::request::reads::configure::{asked_by, configure, not_proposed};
+use crate::session::request::reads::configure::{
+    asked_by, await_connected_sessions, configure, not_proposed,
+};
 use crate::session::request::reads::{Reader, refused};
 use quorate_domain::command::{ChangeSecurity, Command, RecordAudit};
 use quorate_domain::limits;
@@ -90,11 +92,16 @@ async fn change_by(
     let SecurityChange { id, replaces, expected, check, .. } = change;
     let made = |view: &Machine| {
         let mut revisions = view.configuration().security().revisions();
-        revisions.find(|revision| *id != 0 && revision.id == *id).map(|revision| revision.version)
+        revisions.find(|revision| *id != 0 && revision.id == *id).map(|it| (it.version, it.at))
+    };
+    let answer = |(version, index)| async move {
+        await_connected_sessions(context, index, patience).await?;
+        Ok(Answer::SecurityChanged(version))
     };
     let view = context.replication.view();
-    if let Some(version) = made(&view) {
-        return Ok(Answer::SecurityChanged(version));
+    if let Some(revision) = made(&view) {
+        drop(view);
+        return answer(revision).await;
     }
     // The node's own scripts, which have no identifier, may remove a token that has just gone.
     let (store, must_exist) = (view.configuration().security().store(), *id != 0 || *check);
@@ -104,8 +111,9 @@ async fn change_by(
     for _ in 0..ATTEMPTS_MAX {
         let view = context.replication.view();
         // The client may have sent it twice: the first one may have been applied while passwords were hashed.
-        if let Some(version) = made(&view) {
-            return Ok(Answer::SecurityChanged(version));
+        if let Some(revision) = made(&view) {
+            drop(view);
+            return answer(revision).await;
         }
         let security = view.configuration().security();
         let version = security.version();
@@ -142,8 +150,8 @@ async fn change_by(
                 return Err(refused(refusal::code(reason), &reason.to_string(), None));
             }
             (_, index) => {
-                context.replication.applied(index.entry(), patience).await;
-                let version = made(&context.replication.view()).unwrap_or(version + 1);
+                await_connected_sessions(context, index, patience).await?;
+                let version = made(&context.replication.view()).map_or(version + 1, |it| it.0);
                 return Ok(Answer::SecurityChanged(version));
             }
         }

@@ -1,5 +1,5 @@
 //! Commands that the cluster itself needs. Every node records its `start` and its `capacity`; the leader looks after `members`,
-//! `sessions`, `removals`, `spent_topics`, `queues` and `views`. All members together change the `switches`.
+//! `sessions`, `rules`, `removals`, `spent_topics`, `queues` and `views`. All members together change the `switches`.
 
 mod capacity;
 mod hold;
@@ -8,6 +8,7 @@ mod members;
 mod queues;
 mod recovery;
 mod removals;
+mod rules;
 mod sessions;
 mod spent_topics;
 mod start;
@@ -100,6 +101,7 @@ impl ClusterDuties {
             self.lead(),
             self.follow_removal_policies(),
             self.follow_views(),
+            self.follow_rules(),
             self.follow_queues(),
             self.follow_capacity()
         );

@@ -3,6 +3,7 @@
 mod control;
 mod crowd;
 mod ended;
+mod fleet_rules;
 mod locks;
 mod selections;
 mod tickets;

@@ -84,6 +84,7 @@ pub(super) enum Item<'a> {
     Logout(u64),
     Backup(BackupRecord),
     LockLead(u64),
+    Backlog(Vec<u8>),
     KeyedAnswer(&'a KeyedAnswer),
     WorkQueue(&'a work_queue::Queue),
     Job(&'a Job),
@@ -139,6 +140,7 @@ impl Item<'_> {
             Self::Logout(_) => kind::LOGOUT,
             Self::Backup(_) => kind::BACKUP,
             Self::LockLead(_) => kind::LOCK_LEAD,
+            Self::Backlog(_) => kind::BACKLOG,
             Self::KeyedAnswer(_) => kind::KEYED_ANSWER,
             Self::WorkQueue(_) => kind::WORK_QUEUE,
             Self::Job(_) => kind::JOB,
@@ -236,6 +238,7 @@ impl Item<'_> {
             Self::Backup(backup) => {
                 backup.words().into_iter().for_each(|word| record.put_u64_le(word))
             }
+            Self::Backlog(body) => record.put_slice(body),
             Self::KeyedAnswer(answer) => record.put_slice(&answer.encode()),
             Self::WorkQueue(queue) => record.put_slice(&queue.encode()),
             Self::Job(job) => record.put_slice(&job.encode()),

@@ -65,6 +65,7 @@ impl<'a> Records<'a> {
             .chain(login_items(configuration.security()))
             .chain(configuration.backup().map(Item::Backup))
             .chain(Some(machine.sessions().locks().lead()).filter(|it| *it > 0).map(Item::LockLead))
+            .chain(machine.sessions().stored_backlog().map(Item::Backlog))
             .chain(machine.keys.iter().map(Item::KeyedAnswer))
             .chain(machine.queues.iter().flat_map(|it| {
                 std::iter::once(Item::WorkQueue(it)).chain(it.jobs().map(Item::Job))

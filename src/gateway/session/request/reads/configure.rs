@@ -9,12 +9,15 @@ use crate::session::refusal;
 use crate::session::request::authorize;
 use quorate_domain::command::Command;
 use quorate_domain::id::{Index, SessionId};
-use quorate_domain::outcome::Outcome;
+use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::security::authorizer::Denied;
 use quorate_domain::security::permission::GlobalPermission;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
 use quorate_replication::log_state::ProposeError;
+
+/// The reason why the state machine refuses a change of the rules, a revocation or a logout with `Overloaded`.
+pub(super) const BACKLOG_IS_FULL: &str = "too many earlier changes of the rules have not reached all sessions yet; try again in a moment";
 
 /// Whether the reader has a permission by the newest rules that the node knows: the work before may have taken a while.
 ///
@@ -56,7 +59,37 @@ pub(crate) async fn configure(
         _ => GlobalPermission::ModifySecurity,
     };
     check_again(context, reader, permission)?;
-    context.replication.propose(command, patience).await.map_err(not_proposed)
+    match context.replication.propose(command, patience).await.map_err(not_proposed)? {
+        (Outcome::Rejected(Rejection::Overloaded), _) => {
+            Err(refused(ErrorCode::Overloaded, BACKLOG_IS_FULL, Some(refusal::RETRY_MS)))
+        }
+        answered => Ok(answered),
+    }
+}
+
+/// Waits until this node has applied a change of the rules or a revocation, and all connected sessions have followed it. Nothing
+/// that is published afterwards reaches a session that has lost the right to it.
+pub(crate) async fn await_connected_sessions(
+    context: &GatewayContext,
+    index: Index,
+    patience: Duration,
+) -> Result<(), Answer> {
+    let mut applied = context.replication.journal().applied();
+    let followed = async {
+        loop {
+            let is_applied = *applied.borrow_and_update() >= index.entry();
+            if is_applied
+                && context.replication.shared_view().sessions().have_connected_followed(index)
+            {
+                return Some(());
+            }
+            applied.changed().await.ok()?;
+        }
+    };
+    tokio::time::timeout(patience, followed).await.ok().flatten().ok_or_else(|| {
+        let text = "the change has been made, but has not reached all connected sessions yet";
+        refused(ErrorCode::Deadline, text, Some(refusal::RETRY_MS))
+    })
 }
 
 /// The answer to a change that the cluster has applied or rejected.

@@ -1,5 +1,6 @@
 //! Logins to the console. Their tokens are kept apart from the versions of the rules.
 
+use super::configure::{BACKLOG_IS_FULL, await_connected_sessions};
 use crate::context::GatewayContext;
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::open::ClientAddress;
@@ -68,9 +69,13 @@ async fn propose(context: &GatewayContext, command: SetConsoleToken) -> Result<(
             refusal::count(reason);
             Err(OpenRefused::new(ErrorCode::TooMany, reason))
         }
+        Outcome::Rejected(Rejection::Overloaded) => {
+            let (text, retry_ms) = (BACKLOG_IS_FULL.to_owned(), Some(refusal::RETRY_MS));
+            Err(OpenRefused { code: ErrorCode::Overloaded, text, retry_ms })
+        }
         Outcome::Rejected(reason) => Err(OpenRefused::new(refusal::code(reason), reason)),
         _ => {
-            context.replication.applied(index.entry(), patience).await;
+            let _is_in_the_log_anyway = await_connected_sessions(context, index, patience).await;
             Ok(())
         }
     }

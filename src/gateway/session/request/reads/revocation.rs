@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::configure::{asked_by, configure, configured, not_proposed};
+use super::configure::{asked_by, await_connected_sessions, configure, configured, not_proposed};
 use super::{Reader, refused};
 use crate::context::GatewayContext;
 use crate::session::refusal::RETRY_MS;
@@ -39,7 +39,7 @@ pub(super) fn page(view: &Machine, after: Option<&str>) -> Answer {
     Answer::Revocations { revocations, next }
 }
 
-/// Answers when the revocation is in the log and the sessions have ended.
+/// Answers when the revocation is in the log and the connected sessions have ended.
 pub(super) async fn change(
     context: &Arc<GatewayContext>,
     reader: &Reader,
@@ -75,19 +75,20 @@ async fn carry_out(
         address: reader.address.to_string(),
         asked_by: asked_by(&reader),
     });
+    let ends_in_pages =
+        context.replication.shared_view().configuration().rules().sessions_follow_in_pages;
     let (outcome, index) = configure(&context, &reader, &command, patience).await?;
     let answer = configured(outcome)?;
     if !ends_sessions {
         return Ok(answer);
     }
-    if !context.replication.applied(index.entry(), patience).await {
-        let text = "the credentials are revoked, but their sessions have not been closed";
-        return Err(refused(ErrorCode::Deadline, text, Some(RETRY_MS)));
-    }
+    await_connected_sessions(&context, index, patience).await?;
     let is_stored = context.stored_password(&principal).is_some();
     // The reader needs its session to remove the tokens. That comes last, because it may end this session too.
     let spared = is_stored.then_some(reader.session);
-    close_sessions(&context, principal.clone(), index, spared, patience).await?;
+    if !ends_in_pages {
+        close_sessions(&context, principal.clone(), index, spared, patience).await?;
+    }
     if is_stored {
         let script = Statement::RemoveTokensOf(principal).to_string();
         security::apply(&context, &reader, script, patience).await?;
@@ -96,7 +97,7 @@ async fn carry_out(
 }
 
 /// Closes the sessions of the principal, and of the users of its tickets, that are older than its revocation. Apply opens no
-/// later one with older credentials.
+/// later one with older credentials. From feature level 9 on, the state machine closes them itself.
 async fn close_sessions(
     context: &GatewayContext,
     principal: String,
