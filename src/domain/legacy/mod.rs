@@ -150,7 +150,8 @@ pub struct Rules {
     pub new_password_ends_console_logins: bool,
     /// An event that is over a minute ahead of the clock does not bind later events. Earlier that takes more than a day.
     pub series_ignore_near_future: bool,
-    /// Only the state limit bounds the sessions. Earlier their bytes and the number of detached ones have fixed limits too.
+    /// Only the state limit bounds the sessions. Earlier their bytes and the number of detached ones have fixed limits too,
+    /// and they count with the memory of their former representation.
     pub sessions_follow_memory: bool,
     /// All safeguards apply. Earlier only those do that the rules enable.
     pub safeguards_always_apply: bool,

@@ -241,6 +241,7 @@ impl Machine {
         if !context.rules.safeguards_always_apply
             && self.configuration.rules().safeguards_always_apply
         {
+            self.sessions.recount(self.session_estimates());
             let Self { topics, sessions, views, configuration, .. } = self;
             adopt_safe_defaults(topics, sessions, views, configuration, context, &mut effects);
         }
