@@ -12,6 +12,7 @@ use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{Index, NodeId, Origin, Position, SessionId};
 use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::session::messaging::SubscriptionOptions;
 use quorate_domain::session::messaging::queue::QueuedMessage;
 use quorate_domain::session::messaging::receipts::Receipts;
@@ -55,11 +56,11 @@ struct Fleet(Machine);
 impl Fleet {
     /// Each device subscribes to `all`, and to its own branch in any site.
     fn of(devices: u64) -> Self {
-        let mut fleet = Self(Machine::new());
+        let mut fleet = Self(Machine::at_level(FeatureLevel::NEWEST));
         for device in 1..=devices {
             let open = OpenSession::plain(SessionId(device), NodeId(1), 1);
-            let roles = vec!["CLIENT".to_owned()];
-            let open = OpenSession { reconnect_timeout_ms: 60_000, roles, ..open };
+            let (principal, roles) = ("fleet".to_owned(), vec!["CLIENT".to_owned()]);
+            let open = OpenSession { reconnect_timeout_ms: 60_000, principal, roles, ..open };
             fleet.apply(0, Command::OpenSession(open));
             fleet.subscribe(device, "all");
             fleet.subscribe(device, &format!("+/{device}/#"));
