@@ -50,6 +50,18 @@ pub async fn clear_doubts(dir: &Path, dry_run: bool) -> Result<bool, NodeError> 
     Ok(cleared?)
 }
 
+/// Lets a stopped member of a cluster vote although the end of its log is damaged. Returns the first entry that may be
+/// lost, or `None` if the end is in no doubt. With `dry_run` nothing is written.
+///
+/// # Errors
+/// As [`accept_loss`].
+pub async fn accept_damaged_end(dir: &Path, dry_run: bool) -> Result<Option<u64>, NodeError> {
+    let directory = LockedDirectory::take(dir, Clock::system()).await?;
+    let accepted = replication::accept_damaged_end(&disk(), dir, dry_run);
+    directory.leave();
+    Ok(accepted?)
+}
+
 /// Number of members of the cluster that a directory belongs to, if any. Changes nothing.
 #[must_use]
 pub fn members(dir: &Path) -> Option<usize> {

@@ -57,7 +57,7 @@ pub use log_state::replay::offline::{state_at_time, state_before};
 pub use members::directory_check::Dismissal;
 pub use quorate_domain::node::renumbering::{entry_beyond, is_usable_clock};
 pub use repair::accept_loss::{AcceptLossError, AcceptedLoss, accept_loss, members};
-pub use repair::doubts::clear_doubts;
+pub use repair::doubts::{accept_damaged_end, clear_doubts};
 pub use settings::{
     BootstrapSettings, Formation, PeerSettings, ReplicationSettings, Switches, Timing,
 };

@@ -1,4 +1,4 @@
-//! The kinds of damage of a log: a hole, a cut end, a failed flush.
+//! The kinds of damage of a log: a hole, a cut end, a torn write, a failed flush.
 
 use std::path::PathBuf;
 
@@ -32,6 +32,19 @@ pub struct Cut {
     /// The segment.
     pub segment: u64,
     /// Offset of the damage in bytes.
+    pub offset: u64,
+    /// An operator has accepted that acknowledged entries may be lost with it.
+    pub is_accepted: bool,
+}
+
+/// A write that had reached the disk only in part, and was cut off. It was never acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TornWrite {
+    /// The index after the last entry that is kept.
+    pub from_index: u64,
+    /// The segment.
+    pub segment: u64,
+    /// Offset of the first unreadable byte.
     pub offset: u64,
 }
 

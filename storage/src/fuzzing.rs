@@ -204,6 +204,8 @@ pub struct Statistics {
     pub opened_twice: u64,
     /// Openings that cut an unproven tail.
     pub cuts: u64,
+    /// Openings that cut a torn write without doubt.
+    pub tears: u64,
     /// Files that were preallocated, and footers that were flushed.
     pub prepared: u64,
     /// Calls that were acknowledged.
@@ -436,6 +438,7 @@ impl Modelled {
         }
         self.disk.go_down_after(u64::MAX / 2);
         let (mut log, mut writer, mut report) = open(&self.disk).expect("a log that crashed opens");
+        self.statistics.tears += u64::from(report.torn.is_some());
         if next().is_multiple_of(4) {
             let (before, tail) = (contents(&log), report.tail);
             drop((log, writer));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/identity.a, identity.b        who the node is, in two copies
-//! DIR/log/                          segments, hard state, manifest
+//! DIR/log/                          segments, hard state, manifest; torn/ and quarantine/ for what was cut off
 //! DIR/snapshots/                    snapshots; quarantine/ for damaged ones
 //! DIR/index/                        the index; index.damaged-N/ beside it
 //! DIR/committed.FIRST-LAST.HISTORY/ entries that were committed and that the cluster has lost

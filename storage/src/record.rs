@@ -14,7 +14,7 @@
 //! | 2 | commands entry | its own | its own | opaque |
 //! | 3 | membership entry | its own | its own | opaque |
 //! | 16 | hard state | sequence number | 0 | opaque |
-//! | 17 | durable mark | next index when written | 0 | segment id u64 · own offset u64 |
+//! | 17 | durable mark | next index when written | shape of the write, or 0 | segment id u64 · own offset u64 |
 //! | 18 | truncate mark | first index taken away | term before it | chain before it u64 |
 //! | 19 | filler | 0 | 0 | zeros |
 //! | 32 | footer | next index | last term | see [`crate::segment`] |
@@ -24,7 +24,10 @@
 //!
 //! A durable mark states that everything before it in the log has been flushed. It contains its own
 //! position, so that recovery, which searches behind damage for marks, does not mistake bytes of a
-//! payload for one.
+//! payload for one. If the mark begins a write that spans sectors, it also states the **shape** of
+//! the records in that write: their length in the upper 32 bits, and in the lower ones their set
+//! bits, of which at most two count in each sector of 512 bytes. Releases up to 0.1.2 write 0 and
+//! ignore it.
 //!
 //! The **chain** after an entry is `xxh3_64(previous chain · index · term · crc32)`, each
 //! little-endian; marks do not change it. It starts with `xxh3_64` of the cluster id, so two nodes
@@ -349,10 +352,20 @@ pub(crate) fn write_mark(
 
 /// Appends the durable mark for `place`, the position that `buffer`'s end will have.
 pub(crate) fn write_durable_mark(buffer: &mut Vec<u8>, next_index: u64, place: Position) {
+    write_shaped_mark(buffer, next_index, place, 0);
+}
+
+/// As [`write_durable_mark`], with the encoded shape of the records that follow.
+pub(crate) fn write_shaped_mark(
+    buffer: &mut Vec<u8>,
+    next_index: u64,
+    place: Position,
+    shape: u64,
+) {
     let mut payload = [0; 16];
     put_u64(&mut payload, 0, place.segment);
     put_u64(&mut payload, 8, place.offset);
-    write_mark(buffer, RecordKind::Durable, next_index, 0, &payload);
+    write_mark(buffer, RecordKind::Durable, next_index, shape, &payload);
 }
 
 /// Whether `view` is a durable mark that names `place` as its own.

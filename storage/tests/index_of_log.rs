@@ -599,3 +599,26 @@ fn an_index_whose_disk_refuses_ends_when_it_is_closed() {
     index.close();
     assert!(matches!(worker.step(None), IndexStep::Closed));
 }
+
+#[test]
+fn a_purge_while_a_segment_is_indexed_is_no_trouble() {
+    let options =
+        LogOptions { segment_bytes: 8 << 20, ..LogOptions::new(OWNER.cluster_id, OWNER.lineage) };
+    let disk = Arc::new(SimulatedDisk::new());
+    let (log, writer, _) = Log::open(disk, Path::new("log"), options).unwrap();
+    let mut node = Node { log, writer };
+    // The worker reads the first segment in two parts.
+    for index in 0..3 {
+        let large = Record { payload: vec![b'x'; 3 << 20].into(), ..record(index) };
+        node.log.append(vec![large], Box::new(drop)).unwrap();
+        node.flush();
+    }
+    let log = node.log.clone();
+    let keys = Arc::new(move |_: &Record, _: &mut dyn FnMut(&[u8], u16)| log.purge(1).unwrap());
+    let options = IndexOptions { owner: OWNER, keys, replay: Box::new(|_, _| Replayed::NotNow) };
+    let place = IndexLocation::Memory(MemoryStore::new());
+    let (index, mut worker) = IndexWorker::new(place, node.log.clone(), options);
+    node.offer_all(&index);
+    settle(&mut worker);
+    assert_eq!(node.entries(), 2..3);
+}

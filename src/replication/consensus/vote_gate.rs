@@ -1,9 +1,9 @@
 //! Whether this node may vote and campaign: not while its log may lack what it once acknowledged.
 //!
-//! A log whose damaged end was cut stays out of elections until a leader has brought it to a commit
-//! index of that leader's own term, or until the members' hellos show that too few intact tails are
-//! left for a quorum, as after a full power cut. In that case each cut counts as a torn write,
-//! which was never acknowledged.
+//! A torn write was never acknowledged, and does not close the gate. A log whose damaged end was cut
+//! stays out of elections until a leader has brought it to a commit index of that leader's own term.
+//! It takes part earlier if the members' hellos show that too few intact tails are left for a quorum,
+//! or if an operator has accepted the loss and the others are no quorum without it.
 //!
 //! Meanwhile such a node may be needed: the others are no quorum without it when one of them is being
 //! removed. While all of them are connected and none leads, the newest of their logs has everything that

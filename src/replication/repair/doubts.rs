@@ -1,5 +1,7 @@
-//! Clears what is in doubt in the log of a stopped node that is the only voter: whether its newest vote is there, and
-//! whether its end is. No other node relies on the vote, and none knows the end better.
+//! An operator's decision about what is in doubt in the log of a stopped voter.
+//!
+//! The only voter clears its doubts: whether its newest vote is there, and whether the end of its log is. No other node
+//! relies on the vote, and none knows the end better. One of several voters records that it may vote without that end.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::{Disk, Log, LogError, LogOptions, OpenError, Step, Tail, layout};
 
 use crate::bootstrap::phase::BootstrapPhase;
+use crate::cluster::Roster;
 use crate::consensus::log_store::vote_after_lost_terms;
 use crate::directory::data_dir::Directory;
 use crate::error::StartError;
@@ -24,33 +27,72 @@ pub fn clear_doubts(
     dir: &Path,
     dry_run: bool,
 ) -> Result<bool, AcceptLossError> {
-    let dry: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
-    let has_doubts = carry_out(&dry, dir)?;
-    if dry_run || !has_doubts {
-        return Ok(has_doubts);
-    }
-    carry_out(disk, dir)
+    Ok(after_trial(disk, dry_run, |disk| clear(disk, dir))?.is_some())
 }
 
-fn carry_out(disk: &Arc<dyn Disk>, dir: &Path) -> Result<bool, AcceptLossError> {
+/// Lets one of several voters vote although the end of its log is damaged, once a quorum needs it. Returns the first entry
+/// that may be lost, or `None` if the end is in no doubt. With `dry_run` nothing is written. The caller holds the directory's
+/// lock.
+///
+/// # Errors
+/// [`AcceptLossError::Directory`], [`AcceptLossError::Loss`].
+pub fn accept_damaged_end(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    dry_run: bool,
+) -> Result<Option<u64>, AcceptLossError> {
+    after_trial(disk, dry_run, |disk| {
+        let roster = roster_of_voter(disk, dir)?.filter(|roster| roster.voters().count() > 1);
+        let Some(roster) = roster else { return Ok(None) };
+        let options = LogOptions::new(roster.cluster.0, roster.lineage.0);
+        Ok(quorate_storage::accept_damaged_end(disk, &layout::log_dir(dir), &options)?)
+    })
+}
+
+/// Why voters with these names do not vote, and the remedy.
+pub(crate) fn damage_advice(names: &str) -> String {
+    format!(
+        "the log of {names} is damaged and may lack acknowledged writes, so its vote does not count; start the missing \
+         members, or if they are lost, stop {names} and run `quorate log repair --accept-loss DIR` on the data directory"
+    )
+}
+
+/// Makes a change without writing, and then on the disk, unless it finds nothing to do or `dry_run` is set.
+fn after_trial<T>(
+    disk: &Arc<dyn Disk>,
+    dry_run: bool,
+    change: impl Fn(&Arc<dyn Disk>) -> Result<Option<T>, AcceptLossError>,
+) -> Result<Option<T>, AcceptLossError> {
+    let dry: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
+    match change(&dry)? {
+        Some(_) if !dry_run => change(disk),
+        tried => Ok(tried),
+    }
+}
+
+/// The members as a directory has them, if it is that of a voter.
+fn roster_of_voter(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<Roster>, AcceptLossError> {
     if IdentityFile::open(Arc::clone(disk), dir)?.1.is_none() {
-        return Ok(false);
+        return Ok(None);
     }
     let directory = Directory::open(Arc::clone(disk), dir.to_owned())?;
-    let BootstrapPhase::Formed { roster, .. } = directory.phase() else { return Ok(false) };
+    let BootstrapPhase::Formed { roster, .. } = directory.phase() else { return Ok(None) };
+    let votes = roster.voters().any(|voter| directory.is_of(&voter.name));
+    Ok(votes.then(|| roster.clone()))
+}
+
+fn clear(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<()>, AcceptLossError> {
+    let Some(roster) = roster_of_voter(disk, dir)? else { return Ok(None) };
     let voters: Vec<_> = roster.voters().collect();
-    let [own] = voters[..] else { return Ok(false) };
-    if !directory.is_of(&own.name) {
-        return Ok(false);
-    }
+    let [own] = voters[..] else { return Ok(None) };
     let options = LogOptions::new(roster.cluster.0, roster.lineage.0);
     let opened = Log::open(Arc::clone(disk), &layout::log_dir(dir), options);
     let (log, mut writer, report) = match opened {
-        Err(OpenError::Hole(_)) => return Ok(false),
+        Err(OpenError::Hole(_)) => return Ok(None),
         opened => opened?,
     };
     if report.hard_state_proven && report.tail == Tail::Proven {
-        return Ok(false);
+        return Ok(None);
     }
     let state_fault = |source| StartError::State { dir: dir.to_owned(), source };
     let refused = |error: LogError| state_fault(std::io::Error::other(error));
@@ -63,5 +105,5 @@ fn carry_out(disk: &Arc<dyn Disk>, dir: &Path) -> Result<bool, AcceptLossError> 
         }
     }
     log.clear_doubts().map_err(refused)?;
-    Ok(true)
+    Ok(Some(()))
 }

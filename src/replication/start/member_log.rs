@@ -16,9 +16,11 @@ use crate::error::StartError;
 use crate::log_state::Retention;
 use crate::log_state::error::StorageError;
 use crate::log_state::storage::{ReplicaStorage, when_there_is_space};
+use crate::members::committed::CommittedFile;
 use crate::members::directory_check::Dismissal;
 use crate::members::directory_check::publish_log_end;
 use crate::peer::{IncomingStream, Mesh};
+use crate::repair::doubts::damage_advice;
 use crate::repair::log_repair::Repair;
 use crate::settings::Timing;
 use quorate_domain::node::name::NodeName;
@@ -95,7 +97,15 @@ impl Recovery<'_> {
                 return Err(error);
             }
             let mut events = mesh.events();
-            repair.run(streams, || Dismissal::removal_in(&mut events, mesh.name())).await?;
+            let after_round = || {
+                let reason = "the other members to repair its log";
+                waiting.set(
+                    clock,
+                    Some(format!("{reason}: {}", damage_advice(&mesh.name().to_string()))),
+                );
+                Dismissal::removal_in(&mut events, mesh.name())
+            };
+            repair.run(streams, after_round).await?;
             open_storage(directory, &retention, groups).await
         };
         let opened = match Box::pin(repairing).await {
@@ -126,7 +136,8 @@ pub(super) async fn open_storage(
     groups: &Groups,
 ) -> Result<ReplicaStorage, StartError> {
     let options = directory.storage_options(retention)?;
-    let open = || ReplicaStorage::open_with(&options, directory.vote(), &groups.storage);
+    let flushed = CommittedFile::open(&directory.disk, &directory.dir).stored_index();
+    let open = || ReplicaStorage::open_with(&options, directory.vote(), flushed, &groups.storage);
     let opened = when_there_is_space(StorageError::is_disk_full, open).await?;
     if opened.is_vote_unproven {
         let state_fault = |source| StartError::State { dir: directory.dir.clone(), source };

@@ -417,6 +417,8 @@ impl ActiveIndex {
         while next < segment.next_index {
             let records = match log.read(next..segment.next_index, SCAN_BYTES) {
                 Ok(records) => records,
+                // The entries have been purged meanwhile.
+                Err(_) if next < log.first_index() => return Ok(IndexStep::Working),
                 Err(error) => {
                     self.unreadable.insert(segment.id);
                     return Ok(IndexStep::Unreadable { segment: segment.id, error });

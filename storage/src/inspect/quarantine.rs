@@ -10,8 +10,9 @@ use std::path::Path;
 use crate::disk::{Disk, OpenMode, QUARANTINE};
 use crate::layout;
 
-/// Beginnings of the names of folders that were set aside as a whole.
-const SET_ASIDE: [&str; 3] = ["committed.", "former-member", "index.damaged-"];
+/// Beginnings of the names of folders that were set aside as a whole. A former index is not among them: it holds no last copy,
+/// and a power failure can damage it on a sound disk.
+const SET_ASIDE: [&str; 2] = ["committed.", "former-member"];
 /// The folder of the node's local log, which is laid out as the node's own.
 const LOCAL: &str = "local";
 
@@ -69,9 +70,10 @@ mod tests {
             ("committed.5-9.3", 4),
             ("former-member-1", 8),
             ("former-member-12/log", 16),
-            ("index.damaged-3/blobs", 32),
-            ("local/log/quarantine", 64),
-            ("local/index.damaged-1", 128),
+            ("local/log/quarantine", 32),
+            // Left by a power failure.
+            ("index.damaged-3/blobs", 1_000),
+            ("log/torn", 1_000),
             // In use.
             ("log", 1_000),
             ("index", 1_000),
@@ -80,6 +82,6 @@ mod tests {
             std::fs::create_dir_all(dir.join(folder)).unwrap();
             std::fs::write(dir.join(folder).join("x"), vec![1; bytes]).unwrap();
         }
-        assert_eq!(quarantined_bytes(&RealDisk, &dir).unwrap(), 255);
+        assert_eq!(quarantined_bytes(&RealDisk, &dir).unwrap(), 63);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::segments::{SegmentDamage, SegmentState};
 use super::{InspectError, Inspection, Totals, Tour};
-use crate::damage::{Cut, Hole};
+use crate::damage::{Cut, Hole, TornWrite};
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::layout;
@@ -60,6 +60,12 @@ impl Verification {
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity == Severity::Note)
+    }
+}
+
+impl Finding {
+    fn place(&mut self, segment: u64, offset: u64, index: u64) {
+        (self.segment, self.offset, self.index) = (Some(segment), Some(offset), Some(index));
     }
 }
 
@@ -130,12 +136,13 @@ impl Findings {
             }
             Some(Err(error)) => self.of_error(error),
             Some(Ok(log)) => {
-                if let Tail::Cut(Cut { from_index, segment, offset }) = log.report.tail {
+                if let Tail::Cut(Cut { from_index, segment, offset, .. }) = log.report.tail {
                     let what = "the end of the log, which is not known to be durable, is damaged; the next start truncates it";
-                    let finding = self.add(Severity::Doubt, &log_dir, what);
-                    finding.segment = Some(segment);
-                    finding.offset = Some(offset);
-                    finding.index = Some(from_index);
+                    self.add(Severity::Doubt, &log_dir, what).place(segment, offset, from_index);
+                }
+                if let Some(TornWrite { from_index, segment, offset }) = log.report.torn {
+                    let what = "the last write is torn and was never acknowledged; the next start truncates it";
+                    self.add(Severity::Note, &log_dir, what).place(segment, offset, from_index);
                 }
                 if !log.report.hard_state_proven {
                     let what = "the newest hard state cannot be proven to be the newest";
@@ -148,10 +155,7 @@ impl Findings {
     fn of_error(&mut self, error: &OpenError) {
         match error {
             OpenError::Hole(Hole { segment, path, offset, index, damage }) => {
-                let finding = self.add(Severity::Damage, path, damage);
-                finding.segment = Some(*segment);
-                finding.offset = Some(*offset);
-                finding.index = Some(*index);
+                self.add(Severity::Damage, path, damage).place(*segment, *offset, *index);
             }
             OpenError::CopiesDamaged { path }
             | OpenError::OtherCluster { path, .. }
@@ -176,10 +180,7 @@ impl Findings {
                 continue;
             }
             let severity = if was_durable { Severity::Damage } else { Severity::Doubt };
-            let finding = self.add(severity, &segment.path, damage);
-            finding.segment = Some(segment.id);
-            finding.offset = Some(offset);
-            finding.index = Some(index);
+            self.add(severity, &segment.path, damage).place(segment.id, offset, index);
         }
     }
 

@@ -346,6 +346,11 @@ impl Log {
         manifest.save(current.without_doubts()).map_err(|fault| self.not_saved(fault))
     }
 
+    /// Whether the end of the log is in doubt, and an operator has accepted the loss.
+    pub fn is_loss_accepted(&self) -> bool {
+        self.manifest().and_then(|manifest| manifest.cut).is_some_and(|cut| cut.is_accepted)
+    }
+
     pub(crate) fn manifest(&self) -> Option<Manifest> {
         self.shared.manifest.lock().current()
     }

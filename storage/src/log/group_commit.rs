@@ -11,13 +11,16 @@ use std::time::Duration;
 
 use crate::damage::Poisoned;
 use crate::disk::{DiskFault, NamedFile};
-use crate::format::read_u64;
+use crate::format::{put, read_u64};
 use crate::log::hard_state::HardStateFile;
 use crate::log::log_state::{LogState, Queued, Segment, SegmentSummary, SharedLog, State, Work};
 use crate::log::placement::{Placement, with_marks};
 use crate::log::visible::End;
-use crate::record::{Frame, NumberedState, Position, RecordKind, write_durable_mark};
-use crate::segment::ActiveSegment;
+use crate::record::{
+    DURABLE_MARK_BYTES, Frame, NumberedState, Position, RecordKind, write_durable_mark,
+    write_shaped_mark,
+};
+use crate::segment::{ActiveSegment, WriteShape};
 
 /// How often in a row a group is retried when the process lacks a resource other than space. At the
 /// retry interval of a node's writer that takes half a minute.
@@ -353,8 +356,15 @@ impl Writer {
     /// Encodes a durable mark and the group into the buffer.
     fn encode_group(&mut self) -> Encoded {
         self.buffer.clear();
-        write_durable_mark(&mut self.buffer, self.end.next_index, self.active.place(0));
-        encode(&self.group, self.end, &self.active, &mut self.buffer)
+        self.buffer.resize(DURABLE_MARK_BYTES, 0);
+        let encoded = encode(&self.group, self.end, &self.active, &mut self.buffer);
+        let place = self.active.place(0);
+        let records = self.buffer.get(DURABLE_MARK_BYTES..).unwrap_or_default();
+        let shape = WriteShape::of(place.offset, records).map_or(0, WriteShape::encode);
+        let mut mark = Vec::with_capacity(DURABLE_MARK_BYTES);
+        write_shaped_mark(&mut mark, self.end.next_index, place, shape);
+        put(&mut self.buffer, 0, &mark);
+        encoded
     }
 
     /// Before a full disk is reported, the failed write is removed from behind the end.

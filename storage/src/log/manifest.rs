@@ -8,6 +8,8 @@
 //!         · hard state unproven? u8
 //! ```
 //!
+//! `cut?` is 2 instead of 1 if an operator has accepted the loss.
+//!
 //! The purge point is stored here and not in the identity, so that a purge never rewrites the
 //! identity. Doubts are stored here because opening repairs their cause: a second start after a
 //! crash would find a sound log, and the node would vote too early.
@@ -20,6 +22,8 @@ use crate::log::mirrored_file::MirroredFile;
 
 /// Name of the two files, which end with `.a` and `.b`. It dates from the first version.
 pub(crate) const NAME: &str = "standing";
+/// The value of `cut?` for a loss that an operator has accepted.
+const ACCEPTED: u8 = 2;
 
 /// The last entry before the part of the log that can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,8 +58,9 @@ impl Manifest {
         let mut bytes = self.first_segment.to_le_bytes().to_vec();
         let purged = self.purged.map(|bound| [bound.index, bound.term, bound.chain]);
         let cut = self.cut.map(|cut| [cut.from_index, cut.segment, cut.offset]);
-        for numbers in [purged, cut] {
-            bytes.push(u8::from(numbers.is_some()));
+        let is_accepted = self.cut.is_some_and(|cut| cut.is_accepted);
+        for (numbers, present) in [(purged, 1), (cut, if is_accepted { ACCEPTED } else { 1 })] {
+            bytes.push(if numbers.is_some() { present } else { 0 });
             for number in numbers.unwrap_or_default() {
                 bytes.extend_from_slice(&number.to_le_bytes());
             }
@@ -77,6 +82,7 @@ impl Manifest {
                 from_index,
                 segment,
                 offset,
+                is_accepted: read_u8(bytes, 33) == Some(ACCEPTED),
             }),
             hard_state_unproven: read_u8(bytes, 58)? != 0,
         })
@@ -120,9 +126,9 @@ mod tests {
     #[test]
     fn encoding_round_trips() {
         let bound = Bound { index: 1, term: 2, chain: 3 };
-        let cut = Cut { from_index: 4, segment: 5, offset: 6 };
+        let cut = Cut { from_index: 4, segment: 5, offset: 6, is_accepted: false };
         for purged in [None, Some(bound)] {
-            for cut in [None, Some(cut)] {
+            for cut in [None, Some(cut), Some(Cut { is_accepted: true, ..cut })] {
                 let manifest =
                     Manifest { first_segment: 7, purged, cut, hard_state_unproven: true };
                 assert_eq!(Manifest::decode(&manifest.encode()), Some(manifest));

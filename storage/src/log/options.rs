@@ -22,6 +22,8 @@ pub struct LogOptions {
     pub mark_after: Duration,
     /// Wait before the writer retries on a full disk.
     pub full_retry_after: Duration,
+    /// An entry that the caller knows to have been flushed. An end of the log that lacks it is damaged, and not torn.
+    pub known_flushed: Option<u64>,
 }
 
 impl LogOptions {
@@ -36,6 +38,7 @@ impl LogOptions {
             tail_bytes_max: 16 << 20,
             mark_after: Duration::from_millis(10),
             full_retry_after: Duration::from_millis(200),
+            known_flushed: None,
         }
     }
 }

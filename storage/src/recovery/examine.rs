@@ -8,7 +8,8 @@ use crate::log::log_state::{Segment, SegmentSummary};
 use crate::log::visible::End;
 use crate::record::{Damage, NumberedState, RecordKind};
 use crate::segment::{
-    FOOTER_BYTES, Footer, HEADER_BYTES, Located, ScanFault, Scanner, SegmentHeader, file_name,
+    FOOTER_BYTES, Footer, HEADER_BYTES, Located, ScanFault, Scanner, SegmentHeader, WriteShape,
+    file_name,
 };
 
 /// A position between two records, and the state of the log there.
@@ -31,6 +32,8 @@ pub(super) struct Examined {
     pub(super) proven: Checkpoint,
     /// Where the last durable mark ends.
     pub(super) mark_end: u64,
+    /// What that mark states about the records after it.
+    pub(super) shape: Option<WriteShape>,
     /// After the last readable record, a footer not counted.
     pub(super) readable: Checkpoint,
     /// It ends in a footer: it has a successor.
@@ -59,8 +62,8 @@ struct Walk<'a> {
     records: u64,
     crc: crc32fast::Hasher,
     footer: Option<Footer>,
-    /// The last durable mark: the checkpoint before it, and its end.
-    marked: Option<(Checkpoint, u64)>,
+    /// The last durable mark: the checkpoint before it, its end, and the shape that it states.
+    marked: Option<(Checkpoint, u64, Option<WriteShape>)>,
 }
 
 impl<'a> Walk<'a> {
@@ -104,7 +107,9 @@ impl<'a> Walk<'a> {
                 return Err(damaged(damage));
             }
             if located.record.kind == RecordKind::Durable {
-                self.marked = Some((Checkpoint { offset, ..self.checkpoint() }, located.end()));
+                let before = Checkpoint { offset, ..self.checkpoint() };
+                self.marked =
+                    Some((before, located.end(), WriteShape::decode(located.record.term)));
             }
             self.records += 1;
             self.scanner.hash(&located, &mut self.crc);
@@ -203,12 +208,20 @@ impl Opening {
             return Err(hole(damage));
         }
         // The head's mark was flushed before the file got its name.
-        let Some((proven, mark_end)) = walk.marked.take() else {
+        let Some((proven, mark_end, shape)) = walk.marked.take() else {
             return Err(hole(damage.unwrap_or(Damage::Header)));
         };
         // There may be damage without any byte behind it, such as a file that ends inside a record.
         let damaged = damage.map(|_| written_end.unwrap_or(readable.offset));
-        Ok(Examined { file, proven, mark_end, readable, is_sealed: footer_end.is_some(), damaged })
+        Ok(Examined {
+            file,
+            proven,
+            mark_end,
+            shape,
+            readable,
+            is_sealed: footer_end.is_some(),
+            damaged,
+        })
     }
 
     /// Adds the proven part of the last segment to the log's replay.

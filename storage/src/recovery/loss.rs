@@ -14,7 +14,7 @@ use super::diagnose::{Diagnosis, RepairPlan, Unrepairable, survey};
 use super::repair::{
     RepairEntries, RepairError, begin_after, free_name, repair, write_filler, write_whole,
 };
-use crate::damage::Hole;
+use crate::damage::{Cut, Hole};
 use crate::disk::{Disk, DiskFault, Folder, OpenMode, QUARANTINE};
 use crate::error::OpenError;
 use crate::log::append_log::Log;
@@ -124,6 +124,40 @@ pub fn accept_loss(
         }
     }
     Err(LossError::TooManyHoles)
+}
+
+/// Records that an operator accepts the loss of the log's damaged end, and returns the first entry that may be lost. `None`
+/// if the end is in no doubt, or if the log has a hole that sound entries follow: any peer with its entries can fill that.
+///
+/// A hole in the last entries is cut off, because only a leader can say which entries belong there. The doubt remains until
+/// it is cleared, so that the node still tells its peers that it may lack what it has acknowledged.
+///
+/// # Errors
+/// [`LossError`].
+pub fn accept_damaged_end(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    options: &LogOptions,
+) -> Result<Option<u64>, LossError> {
+    let accept = |found: Option<Cut>| -> Result<Option<u64>, LossError> {
+        let mut manifest = ManifestFile::open(&Folder::open(Arc::clone(disk), dir)?)?;
+        let Some(current) = manifest.current() else { return Ok(None) };
+        let first = current.cut.into_iter().chain(found).min_by_key(|cut| cut.from_index);
+        let cut = first.map(|cut| Cut { is_accepted: true, ..cut });
+        manifest.save(Manifest { cut, ..current })?;
+        Ok(cut.map(|cut| cut.from_index))
+    };
+    match survey(Arc::clone(disk), dir, options)? {
+        Diagnosis::Sound => drop(Log::open(Arc::clone(disk), dir, options.clone())?),
+        Diagnosis::Repairable(RepairPlan { hole, chain: None, .. }) => {
+            // Recorded before the evidence is moved away.
+            let Hole { segment, offset, index: from_index, .. } = hole;
+            accept(Some(Cut { from_index, segment, offset, is_accepted: true }))?;
+            accept_loss(disk, dir, options, None)?;
+        }
+        Diagnosis::Repairable(_) | Diagnosis::Unrepairable(_) => return Ok(None),
+    }
+    accept(None)
 }
 
 struct LossRecovery<'a> {

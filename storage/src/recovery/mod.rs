@@ -8,8 +8,9 @@
 //!    behind the damage, is a hole too. Everything after the last mark is *unproven*: it may never
 //!    have been flushed.
 //! 4. The unproven tail is *recovered*. Its readable part is carried over into a new segment, which
-//!    is flushed with its folder before the log opens. The unreadable part is copied to
-//!    `quarantine/`, and the doubt is recorded in the manifest before the cut ([`Tail::Cut`]).
+//!    is flushed with its folder before the log opens. If the unreadable part lacks a sector, it
+//!    is a torn write, which was never acknowledged, and is copied to `torn/`. Otherwise it is copied
+//!    to `quarantine/`, and the doubt is recorded in the manifest before the cut ([`Tail::Cut`]).
 //! 5. Then the end is read like the rest, and the newest hard state is proven or marked as
 //!    doubtful.
 //!

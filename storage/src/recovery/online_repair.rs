@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::disk::{DiskFault, Folder, OpenMode};
+use crate::disk::{DiskFault, Folder, OpenMode, QUARANTINE};
 use crate::error::{OpenError, ReadError};
 use crate::log::append_log::Log;
 use crate::log::hard_state::FoundState;
@@ -177,7 +177,7 @@ impl Log {
         let mut damaged = vec![0; bytes];
         let count = file.read(&mut damaged, plan.damaged_range.start)?;
         damaged.truncate(count);
-        keep(folder, &name, plan.damaged_range.start, &damaged)?;
+        keep(folder, QUARANTINE, &name, plan.damaged_range.start, &damaged)?;
         self.shared.flush_for_repair(|| {
             file.write(&patch.bytes, plan.damaged_range.start)?;
             file.sync()

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::replay::Replay;
-use crate::damage::{Cut, Hole};
+use crate::damage::{Cut, Hole, TornWrite};
 use crate::disk::{Disk, Folder, OpenMode};
 use crate::error::OpenError;
 use crate::log::append_log::Log;
@@ -36,6 +36,8 @@ pub enum Tail {
 pub struct OpenReport {
     /// The end of the log.
     pub tail: Tail,
+    /// The torn write that this opening cut off. It leaves no doubt.
+    pub torn: Option<TornWrite>,
     /// Whether the hard state is known to be the newest. If not, the node must rejoin under a new
     /// id.
     pub hard_state_proven: bool,
@@ -79,9 +81,8 @@ impl Log {
         let ids = opening.tidy(&manifest)?;
         let mut replay = Replay::new(manifest.purged);
         let last = opening.walk_sealed(&ids, &mut replay)?;
-        let state = found_state.newest.as_ref();
-        let active = opening.recover_tail(last, &mut replay, state)?;
-        opening.finish(replay, active, hard_state_file, found_state)
+        let (active, torn) = opening.recover_tail(last, &mut replay, &found_state)?;
+        opening.finish(replay, active, torn, hard_state_file, found_state)
     }
 }
 
@@ -229,6 +230,7 @@ impl Opening {
         mut self,
         replay: Replay,
         active: ActiveSegment,
+        torn: Option<TornWrite>,
         hard_state_file: HardStateFile,
         found_state: FoundState,
     ) -> Result<(Log, Writer, OpenReport), OpenError> {
@@ -260,6 +262,7 @@ impl Opening {
         }
         let report = OpenReport {
             tail: manifest.cut.map_or(Tail::Proven, Tail::Cut),
+            torn,
             hard_state_proven: !manifest.hard_state_unproven,
             records: replay.records(),
             bytes: replay.bytes(),

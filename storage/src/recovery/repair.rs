@@ -121,7 +121,7 @@ pub fn repair(
         let mut manifest = ManifestFile::open(&folder)?;
         if let Some(current) = manifest.current().filter(|current| current.cut.is_none()) {
             let (segment, offset) = (plan.hole.segment, plan.hole.offset);
-            let cut = Cut { from_index: plan.needed.end, segment, offset };
+            let cut = Cut { from_index: plan.needed.end, segment, offset, is_accepted: false };
             manifest.save(Manifest { cut: Some(cut), ..current })?;
         }
     }
@@ -253,7 +253,7 @@ fn replace(folder: &Folder, plan: &RepairPlan, patch: Patch) -> Result<Repaired,
     let mut bytes = Vec::new();
     if let Some(old) = &old {
         let damaged = old.get(start..end.min(old.len())).unwrap_or_default();
-        quarantined = Some(keep(folder, &name, plan.damaged_range.start, damaged)?);
+        quarantined = Some(keep(folder, QUARANTINE, &name, plan.damaged_range.start, damaged)?);
         bytes.extend_from_slice(old.get(..start).unwrap_or(old));
     }
     // A file that ends before the damaged range is never diagnosed with this range.
@@ -278,18 +278,19 @@ pub(super) fn write_whole(folder: &Folder, name: &str, bytes: &[u8]) -> Result<(
     folder.sync()
 }
 
-/// Copies damaged bytes to the quarantine, durable when this returns.
+/// Copies unreadable bytes to the folder `inside` the log's, durable when this returns.
 pub(crate) fn keep(
     folder: &Folder,
+    inside: &str,
     name: &str,
     offset: u64,
     damaged: &[u8],
 ) -> Result<PathBuf, DiskFault> {
-    let quarantine = folder.inside(QUARANTINE)?;
+    let copies = folder.inside(inside)?;
     let kept = format!("{name}.{offset:08x}");
-    quarantine.replace(&kept, damaged)?;
-    quarantine.sync()?;
-    Ok(quarantine.path_of(&kept))
+    copies.replace(&kept, damaged)?;
+    copies.sync()?;
+    Ok(copies.path_of(&kept))
 }
 
 /// Replaces a log that entries cannot repair: the new log begins behind a snapshot that ends at
@@ -341,7 +342,7 @@ pub fn begin_after(
     let mut fresh = ActiveSegment::prepare(&folder, header, &head)?;
     // Recorded before the evidence is moved away.
     let offset = HEADER_BYTES as u64;
-    let doubt = Cut { from_index: index + 1, segment: header.segment, offset };
+    let doubt = Cut { from_index: index + 1, segment: header.segment, offset, is_accepted: false };
     let cut = current.cut.or_else(|| is_open_ended.then_some(doubt));
     if cut != current.cut {
         manifest.save(Manifest { cut, ..current })?;

@@ -1,31 +1,41 @@
 //! Makes the end of the log durable before the log opens.
 
+use std::path::PathBuf;
+
 use super::examine::{Checkpoint, Examined, footer_at};
 use super::opening::{LastSegment, Opening};
+use super::repair::keep;
 use super::replay::Replay;
-use crate::damage::Cut;
-use crate::disk::{DiskFault, Folder, NamedFile, OpenMode, QUARANTINE};
+use crate::damage::{Cut, TornWrite};
+use crate::disk::{DiskFault, NamedFile, OpenMode, QUARANTINE};
 use crate::error::OpenError;
+use crate::log::hard_state::FoundState;
 use crate::log::log_state::{Segment, SegmentSummary};
 use crate::log::manifest::Manifest;
-use crate::record::{Damage, NumberedState};
+use crate::record::{Damage, NumberedState, Position};
 use crate::segment::{
-    ActiveSegment, CarriedTail, FOOTER_BYTES, Head, Scanner, SegmentHeader, file_name,
+    ActiveSegment, CarriedTail, FOOTER_BYTES, Head, Scanner, SegmentHeader, UnreadableEnd,
+    file_name,
 };
 
+/// The folder with the bytes of torn writes. They are not quarantined, because they show no fault of the disk.
+const TORN: &str = "torn";
+
 impl Opening {
-    /// Recovers the end of the last segment, and returns the segment to which the log is appended.
+    /// Recovers the end of the last segment. Returns the segment to which the log is appended, and the
+    /// torn write that was cut off.
     pub(super) fn recover_tail(
         &mut self,
         last: LastSegment,
         replay: &mut Replay,
-        in_file: Option<&NumberedState>,
-    ) -> Result<ActiveSegment, OpenError> {
+        in_file: &FoundState,
+    ) -> Result<(ActiveSegment, Option<TornWrite>), OpenError> {
         let (last, examined) = self.examine_newest(last, replay)?;
         self.walk_proven(&last, &examined, replay)?;
-        let Examined { mark_end, readable, damaged, .. } = &examined;
-        if damaged.is_none() && readable.offset == *mark_end {
-            return Self::resume(&last, &examined);
+        let Examined { mark_end, shape, readable, damaged, .. } = &examined;
+        // Nothing is appended to a mark whose records are missing: its shape would be taken for that of the next write.
+        if damaged.is_none() && readable.offset == *mark_end && shape.is_none() {
+            return Ok((Self::resume(&last, &examined)?, None));
         }
         self.carry_over(&last, &examined, replay, in_file)
     }
@@ -88,8 +98,8 @@ impl Opening {
         last: &LastSegment,
         examined: &Examined,
         replay: &mut Replay,
-        in_file: Option<&NumberedState>,
-    ) -> Result<ActiveSegment, OpenError> {
+        in_file: &FoundState,
+    ) -> Result<(ActiveSegment, Option<TornWrite>), OpenError> {
         let Examined { file, proven, mark_end, readable, damaged, .. } = examined;
         let carried = CarriedTail {
             bytes: raw(file, last.id, *mark_end, readable.offset)?,
@@ -97,12 +107,13 @@ impl Opening {
             next_index: readable.end.next_index,
         };
         let header = self.header_after(last, proven);
-        let hard_state = NumberedState::newer(proven.hard_state.as_ref(), in_file);
+        let hard_state = NumberedState::newer(proven.hard_state.as_ref(), in_file.newest.as_ref());
         let head = Head::new(&header, hard_state, &carried);
         let mut active = ActiveSegment::prepare(&self.folder, header, &head)?;
-        if let Some(written_end) = *damaged {
-            self.quarantine(last, file, readable, written_end)?;
-        }
+        let torn = match *damaged {
+            Some(written_end) => self.set_aside(last, examined, written_end, in_file.sound)?,
+            None => None,
+        };
         active.publish(&self.folder)?;
         Self::seal_again(last.header, file, proven)?;
         self.keep_sealed(last, examined, proven);
@@ -110,30 +121,44 @@ impl Opening {
         let fresh = LastSegment { id: header.segment, header };
         let read_back = self.examine(&fresh)?;
         self.walk_proven(&fresh, &read_back, replay)?;
-        Ok(active)
+        Ok((active, torn))
     }
 
-    /// Copies the damaged bytes to the quarantine, and records the doubt before the cut.
-    fn quarantine(
+    /// Keeps a copy of the unreadable bytes. Unless they are a torn write, the doubt is recorded before the cut.
+    fn set_aside(
         &mut self,
         last: &LastSegment,
-        file: &NamedFile,
-        readable: &Checkpoint,
+        examined: &Examined,
         written_end: u64,
-    ) -> Result<(), OpenError> {
-        let bytes = raw(file, last.id, readable.offset, written_end)?;
-        let quarantine: Folder = self.folder.inside(QUARANTINE)?;
-        let name = format!("{}.{:08x}", file_name(last.id), readable.offset);
-        quarantine.replace(&name, &bytes)?;
-        quarantine.sync()?;
-        self.quarantined.push(quarantine.path_of(&name));
+        is_hard_state_sound: bool,
+    ) -> Result<Option<TornWrite>, OpenError> {
+        let &Examined { ref file, mark_end, shape, ref readable, .. } = examined;
+        let (segment, offset, from_index) = (last.id, readable.offset, readable.end.next_index);
+        let place = Position { segment, offset };
+        let end =
+            UnreadableEnd { file, mark_end, shape, place, next_index: from_index, written_end };
+        let lacks_flushed = self.options.known_flushed.is_some_and(|index| index >= from_index);
+        // A vote counts once it is in its own file. If that is damaged, the only other copy may have been in this write.
+        if is_hard_state_sound && !lacks_flushed && end.is_torn()? {
+            self.keep_copy(TORN, &end)?;
+            return Ok(Some(TornWrite { from_index, segment, offset }));
+        }
+        let copy = self.keep_copy(QUARANTINE, &end)?;
+        self.quarantined.push(copy);
         let manifest = self.current_manifest()?;
-        let cut =
-            Cut { from_index: readable.end.next_index, segment: last.id, offset: readable.offset };
+        let cut = Cut { from_index, segment, offset, is_accepted: false };
         // An earlier cut whose doubt is not cleared may begin at a lower index.
-        let cut = manifest.cut.filter(|old| old.from_index <= cut.from_index).unwrap_or(cut);
+        let earlier = manifest.cut.filter(|old| old.from_index <= from_index);
+        let cut = Cut { is_accepted: false, ..earlier.unwrap_or(cut) };
         self.manifest.save(Manifest { cut: Some(cut), ..manifest })?;
-        Ok(())
+        Ok(None)
+    }
+
+    /// Copies the unreadable bytes to a folder inside the log's, durably.
+    fn keep_copy(&self, folder: &str, end: &UnreadableEnd<'_>) -> Result<PathBuf, DiskFault> {
+        let Position { segment, offset } = end.place;
+        let bytes = raw(end.file, segment, offset, end.written_end)?;
+        keep(&self.folder, folder, &file_name(segment), offset, &bytes)
     }
 
     /// Seals a segment at a checkpoint: the records behind it were copied to the successor.

@@ -24,6 +24,7 @@ mod active;
 mod header;
 mod name;
 mod scanner;
+mod write_shape;
 
 pub(crate) use active::{ActiveSegment, CarriedTail, Head, discard_file, make_file};
 pub(crate) use header::HeaderFault;
@@ -32,3 +33,4 @@ pub use name::{file_name, id_of};
 pub(crate) use name::{id_of_new, new_file_name};
 pub(crate) use scanner::ScanFault;
 pub use scanner::{Located, Scanner};
+pub(crate) use write_shape::{UnreadableEnd, WriteShape};

@@ -31,6 +31,7 @@ fn ten_thousand_crash_points_lose_nothing_acknowledged_and_invent_nothing() {
         total.crashes_in_opening += run.crashes_in_opening;
         total.opened_twice += run.opened_twice;
         total.cuts += run.cuts;
+        total.tears += run.tears;
         total.prepared += run.prepared;
         total.acknowledged += run.acknowledged;
         seed += 1;
@@ -39,7 +40,7 @@ fn ten_thousand_crash_points_lose_nothing_acknowledged_and_invent_nothing() {
     // The runs covered every relevant case.
     assert!(total.crashes_in_opening > 2_000, "{total:?}");
     assert!(total.opened_twice > 1_000, "{total:?}");
-    assert!(total.cuts > 250, "{total:?}");
+    assert!(total.cuts > 100 && total.tears > 5, "{total:?}");
     assert!(total.prepared > 500, "{total:?}");
     assert!(total.acknowledged > 5_000, "{total:?}");
 }

@@ -77,7 +77,7 @@ fn in_an_entry(bytes: &[u8]) -> usize {
     }
 }
 
-/// Leaves half a record after the end of the log, like a write torn by a power cut.
+/// Leaves garbage after the end of the log. No sector is missing, so it may have been an acknowledged write.
 pub(crate) fn tear(log: &Path) {
     let path = active_segment(log);
     let mut bytes = std::fs::read(&path).unwrap();

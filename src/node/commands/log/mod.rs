@@ -17,6 +17,7 @@ use quorate_storage::inspect::{
 };
 use serde_json::{Value, json};
 
+use crate::offline::accept_damaged_end;
 use crate::{AcceptedLoss, Holder, NodeError, accept_loss, clear_doubts, members};
 use quorate_runtime::supervisor::ExitCode;
 
@@ -43,9 +44,10 @@ enum Subcommands {
     Explain(explain::Explain),
     /// Find the first entry at which the logs of two nodes differ. The exit code is 1 if they differ.
     Diff(diff::Diff),
-    /// Discard the damaged entries of a single node whose log has a hole.
+    /// Continue without the damaged entries of a log that no other node can repair.
     ///
-    /// A cluster member does not need this command, because it repairs its log from the other nodes at startup.
+    /// A cluster member repairs its log from the other nodes at startup. It needs this command only if the end of its
+    /// log is damaged, and no leader can be elected without its vote.
     Repair(Repair),
 }
 
@@ -53,8 +55,8 @@ enum Subcommands {
 struct Repair {
     /// The node's data directory. The node must be stopped.
     dir: PathBuf,
-    /// Confirm that damaged entries may be discarded. A new lineage begins, and the damaged files are kept in
-    /// `quarantine` directories.
+    /// Confirm that damaged entries may be discarded. The damaged files are kept in `quarantine` directories. On a
+    /// single node, a new lineage begins.
     #[arg(long, required_unless_present = "dry_run")]
     accept_loss: bool,
     /// Only report what would be lost.
@@ -186,6 +188,21 @@ fn repair(arguments: &Repair) -> anyhow::Result<ExitCode> {
             false => output::line(
                 "the end of the log or the newest vote was damaged; what was never acknowledged is discarded",
             ),
+        }
+        return Ok(ExitCode::DONE);
+    }
+    if let Some(from) = runtime::block_on(accept_damaged_end(dir, *dry_run))?.map_err(failed)? {
+        let outcome = match dry_run {
+            true => "nothing was changed (--dry-run)",
+            false => "start the node: it votes without them if a quorum needs it",
+        };
+        match json {
+            true => {
+                output::json(&json!({ "damaged": true, "dry_run": dry_run, "doubtful_from": from }))
+            }
+            false => output::line(format!(
+                "the end of the log is damaged; entries from {from} on are lost unless another member has them\n{outcome}"
+            )),
         }
         return Ok(ExitCode::DONE);
     }

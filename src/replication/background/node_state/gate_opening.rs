@@ -11,6 +11,7 @@ use crate::bootstrap::run::{HelloExtension, change_extension};
 use crate::consensus::raft_types::parts;
 use crate::consensus::vote_gate::cuts_outvote;
 use crate::members::directory_check::publish_log_end;
+use crate::repair::doubts::damage_advice;
 use crate::repair::records::fetch_log_bounds;
 use crate::status::NodeState;
 use quorate_domain::id::NodeId;
@@ -29,11 +30,18 @@ impl NodeStateWatch {
             return;
         }
         let mut peers = self.core.peers.mesh().watch_peers();
+        let is_accepted = self.core.log_state.log.is_loss_accepted();
         loop {
             if cuts_outvote(self.voters(), self.cut_tails()) {
                 tracing::warn!(
-                    event = event::LOG_TAIL_CUT,
+                    event = event::LOG_END_DAMAGED,
                     "too few nodes have an intact end of the log to form a quorum, so truncated ends are treated as incomplete writes"
+                );
+                self.gate.open();
+            } else if is_accepted && !self.damaged_voters_in_the_way().is_empty() {
+                tracing::warn!(
+                    event = event::LOG_END_DAMAGED,
+                    "a quorum needs this node, and an operator has accepted the loss of the end of its log"
                 );
                 self.gate.open();
             }
@@ -49,8 +57,8 @@ impl NodeStateWatch {
                 }
             }
         }
-        // The other members' cut tails have opened it: the doubts remain until the log has reached
-        // a leader's, so that the next start has them too.
+        // The other members' cut tails or an operator have opened it: the doubts remain until the log
+        // has reached a leader's, so that the next start has them too.
         let is_early = self.gate.lacks();
         if is_early {
             self.vote_again();
@@ -86,6 +94,35 @@ impl NodeStateWatch {
 
     pub(super) fn voters(&self) -> usize {
         self.core.peers.roster().voters().count()
+    }
+
+    /// Says whose damaged logs prevent an election, and what ends that.
+    pub(super) fn damage_obstacle(&self) -> Option<String> {
+        let roster = self.core.peers.roster();
+        let damaged = self.damaged_voters_in_the_way();
+        let names: Vec<String> =
+            damaged.iter().filter_map(|id| roster.name(*id)).map(ToString::to_string).collect();
+        (!names.is_empty()).then(|| damage_advice(&names.join(" and ")))
+    }
+
+    /// The connected voters with a damaged log, this node included, if voters are away and only these would complete a
+    /// quorum.
+    fn damaged_voters_in_the_way(&self) -> Vec<NodeId> {
+        let (peers, own) = (&self.core.peers, self.core.member.id);
+        let (roster, connected) = (peers.roster(), peers.connected_voters());
+        let is_here = |id: &NodeId| *id == own || connected.contains(id);
+        let here: Vec<NodeId> = roster.voters().map(|voter| voter.id).filter(is_here).collect();
+        // A member that repairs a hole has not opened its log.
+        let has_hole = |id| peers.hello(id).is_some_and(|hello| hello.log_next.is_none());
+        let is_damaged = |id: &NodeId| match *id == own {
+            true => self.gate.is_closed(),
+            false => self.is_cut(*id) == Some(true) || has_hole(*id),
+        };
+        let damaged: Vec<NodeId> = here.iter().copied().filter(is_damaged).collect();
+        let (voters, quorum) = (self.voters(), self.voters() / 2 + 1);
+        let are_needed =
+            (quorum..voters).contains(&here.len()) && here.len() - damaged.len() < quorum;
+        if are_needed && self.core.leader().is_none() { damaged } else { Vec::new() }
     }
 
     /// Members known to have a cut tail, this node included.
@@ -160,7 +197,7 @@ mod tests {
         let disk = FaultyDisk::new(Arc::new(below.clone()));
         let options = LogOptions { segment_bytes: 1 << 16, ..LogOptions::new(1, 2) };
         let open = || Log::open(Arc::new(disk.clone()), "log".as_ref(), options.clone()).unwrap();
-        // A torn write after the end.
+        // Garbage after the end.
         let (log, writer, _) = open();
         let last = log.segments().pop().unwrap();
         drop((log, writer));

@@ -332,8 +332,8 @@ impl NodeStateWatch {
         }
         match self.core.current_state() {
             NodeState::Joining | NodeState::Inquorate => {
-                let (peers, obstacle) = (&self.core.peers, self.pace.obstacle());
-                Some(peers.quorum_missing(self.core.followed(), obstacle))
+                let obstacle = self.damage_obstacle().or_else(|| self.pace.obstacle());
+                Some(self.core.peers.quorum_missing(self.core.followed(), obstacle))
             }
             NodeState::CatchingUp => {
                 if let Some(level) = self.core.awaited_level() {

@@ -125,13 +125,15 @@ impl ReplicaStorage {
         options: &StorageOptions,
         supervisor: &Supervisor,
     ) -> Result<Self, StorageError> {
-        Self::open_with(options, Vote::Counts, supervisor).await
+        Self::open_with(options, Vote::Counts, None, supervisor).await
     }
 
-    /// As [`open`](Self::open), where the newest vote may be of no consequence.
+    /// As [`open`](Self::open), where the newest vote may be of no consequence, and an entry may be
+    /// [known to be flushed](LogOptions::known_flushed).
     pub(crate) async fn open_with(
         options: &StorageOptions,
         vote: Vote,
+        known_flushed: Option<u64>,
         supervisor: &Supervisor,
     ) -> Result<Self, StorageError> {
         let StorageOptions { dir, owner, has_begun, .. } = options;
@@ -142,7 +144,8 @@ impl ReplicaStorage {
         let measured = StorageOptions { disk: Arc::new(log_disk), ..options.clone() };
         let open_log = move || {
             measured.make_room();
-            let (log_dir, log_options) = (measured.dir.join("log"), measured.log_options());
+            let log_options = LogOptions { known_flushed, ..measured.log_options() };
+            let log_dir = measured.dir.join("log");
             let opened = Log::open(Arc::clone(&measured.disk), &log_dir, log_options);
             opened.map_err(StorageError::from).inspect_err(|error| {
                 if error.is_disk_full() {
@@ -184,9 +187,18 @@ fn log_report(report: &OpenReport, dir: &Path) {
         segments = report.segments,
         "the log is open"
     );
+    if let Some(torn) = &report.torn {
+        tracing::info!(
+            event = event::LOG_TAIL_CUT,
+            from_index = torn.from_index,
+            segment = torn.segment,
+            offset = torn.offset,
+            "the last write to the log was torn and had not been acknowledged, and was truncated"
+        );
+    }
     if let Tail::Cut(cut) = &report.tail {
         tracing::warn!(
-            event = event::LOG_TAIL_CUT,
+            event = event::LOG_END_DAMAGED,
             from_index = cut.from_index,
             segment = cut.segment,
             offset = cut.offset,

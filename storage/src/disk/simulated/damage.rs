@@ -12,6 +12,24 @@ impl SimulatedDisk {
     /// Power failure and restart: all open handles become invalid, and unflushed data survives as
     /// `seed` decides.
     pub fn crash(&self, seed: u64) {
+        self.crash_with(seed, |random, pending| {
+            let mut pieces = split(pending);
+            // Sometimes the last sector is torn as well, as on a disk with smaller sectors.
+            if random.below(4) == 0
+                && let Some(Change::Write { bytes, .. }) = pieces.last_mut()
+            {
+                bytes.truncate(random.below(bytes.len() as u64 + 1) as usize);
+            }
+            pick(random, pieces)
+        });
+    }
+
+    /// As [`Self::crash`], but each unflushed sector survives as a whole or not at all, with equal chances.
+    pub fn crash_by_sectors(&self, seed: u64) {
+        self.crash_with(seed, |random, pending| any_subset(random, split(pending)));
+    }
+
+    fn crash_with(&self, seed: u64, survivors: impl Fn(&mut Random, Vec<Change>) -> Vec<Change>) {
         let mut random = Random(seed);
         let mut world = self.lock();
         let world = &mut *world;
@@ -26,8 +44,7 @@ impl SimulatedDisk {
         for file in world.files.values_mut() {
             let pending = std::mem::take(&mut file.pending);
             file.reported = 0;
-            let pieces = tear(&mut random, pending);
-            for change in pick(&mut random, pieces) {
+            for change in survivors(&mut random, pending) {
                 apply_change(&mut file.durable, &change);
             }
             file.current.clone_from(&file.durable);
@@ -88,7 +105,7 @@ impl SimulatedDisk {
 }
 
 /// Splits writes at sector boundaries.
-fn tear(random: &mut Random, changes: Vec<Change>) -> Vec<Change> {
+fn split(changes: Vec<Change>) -> Vec<Change> {
     let mut pieces = Vec::new();
     for change in changes {
         let Change::Write { mut offset, bytes } = change else {
@@ -104,12 +121,6 @@ fn tear(random: &mut Random, changes: Vec<Change>) -> Vec<Change> {
             rest = after;
         }
     }
-    // Sometimes the last sector is torn as well, as on a disk with smaller sectors.
-    if random.below(4) == 0
-        && let Some(Change::Write { bytes, .. }) = pieces.last_mut()
-    {
-        bytes.truncate(random.below(bytes.len() as u64 + 1) as usize);
-    }
     pieces
 }
 
@@ -123,8 +134,12 @@ fn pick<T>(random: &mut Random, changes: Vec<T>) -> Vec<T> {
             let kept = random.below(count + 1) as usize;
             changes.into_iter().take(kept).collect()
         }
-        _ => changes.into_iter().filter(|_| random.below(2) == 0).collect(),
+        _ => any_subset(random, changes),
     }
+}
+
+fn any_subset<T>(random: &mut Random, changes: Vec<T>) -> Vec<T> {
+    changes.into_iter().filter(|_| random.below(2) == 0).collect()
 }
 
 /// splitmix64: small, seeded, good enough to pick subsets.

@@ -17,7 +17,6 @@ use quorate_storage::{Disk, DiskFile, Log, OpenMode, ReadError};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::chunk::{Chunk, Content, Place, Section};
-use super::log_unusable;
 
 /// In the directory of the log and the snapshots.
 const FOLDER: &str = "log-outline";
@@ -71,12 +70,18 @@ impl Files {
         Self { disk, dir: dir.join(FOLDER), log }
     }
 
-    /// The chunks that earlier runs have written. Files that cannot be used are removed.
+    /// The chunks that earlier runs have written. Files that cannot be used are removed, and `report` gets the
+    /// first entries of those that a crash does not explain.
     ///
     /// Files that reach `unflushed_from`, the first entry after the newest snapshot, may have been torn by a crash, or may have
     /// entries that the log has lost. They are checked completely, so that apply records their entries again if necessary.
     /// With `checks_all` the other files are too, instead of when they are read.
-    pub(super) fn find(&self, unflushed_from: u64, checks_all: bool) -> io::Result<Vec<Chunk>> {
+    pub(super) fn find(
+        &self,
+        unflushed_from: u64,
+        checks_all: bool,
+        mut report: impl FnMut(u64, &io::Error),
+    ) -> io::Result<Vec<Chunk>> {
         let names = match self.disk.list(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             names => names?,
@@ -86,8 +91,9 @@ impl Files {
             match self.examine(first, unflushed_from, checks_all) {
                 Ok(chunk) => chunks.push(chunk),
                 Err(error) if is_unusable(&error) => {
-                    if first < unflushed_from {
-                        log_unusable(first, &error);
+                    // A received snapshot replaces the log without a flush of the files of the former one.
+                    if (self.log.first_index()..unflushed_from).contains(&first) {
+                        report(first, &error);
                     }
                     // The next start finds it again.
                     let _kept = self.remove(first);
@@ -124,10 +130,14 @@ impl Files {
         if !self.has_room(free_min.saturating_add(chunk.bytes)) {
             return Err(ErrorKind::StorageFull.into());
         }
+        let chain = match self.log.chain_at(end - 1) {
+            Err(_) if end <= self.log.first_index() => return Ok(None),
+            chain => chain.map_err(io::Error::other)?,
+        };
         let header = Header {
             first,
             end,
-            chain: self.log.chain_at(end - 1).map_err(io::Error::other)?,
+            chain,
             oldest_lost: chunk.oldest_lost,
             losses: Extent::of(&content.losses),
             exceptions: Extent::of(&content.exceptions),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use quorate_storage::Disk;
 
 use super::files::Files;
-use super::{Outline, files_bytes_max, is_lack_of_space, log_trouble};
+use super::{Outline, files_bytes_max, is_lack_of_space, log_trouble, log_unusable};
 use crate::log_state::replay::replayer::{ReplayError, Replayer, first_reachable, snapshot_bytes};
 use crate::log_state::{AppliedLog, Retention};
 use quorate_domain::machine::Machine;
@@ -148,7 +148,7 @@ impl AppliedLog {
 impl Outline {
     /// Takes over the files of earlier runs, and writes to them from now on. `next` is the entry after the newest snapshot.
     pub(super) fn open(&self, files: Files, next: u64, free_min: u64, checks_all: bool) {
-        let found = self.0.files.get_or_init(|| files).find(next, checks_all);
+        let found = self.0.files.get_or_init(|| files).find(next, checks_all, log_unusable);
         let found = found.inspect_err(|error| log_trouble(error)).unwrap_or_default();
         let mut chunks = self.lock();
         chunks.free_min = free_min;

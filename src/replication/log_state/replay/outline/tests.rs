@@ -28,7 +28,7 @@ const FOLDER: &str = "node/log-outline";
 /// A log of entries from 0 on, with the state after them and the events of each.
 struct Applied {
     log: Log,
-    _writer: Writer,
+    writer: Writer,
     entries: Vec<Payload>,
     events: Vec<Vec<Event>>,
     machine: Machine,
@@ -51,7 +51,7 @@ impl Applied {
         let mut machine = Machine::new();
         let events =
             (0..).zip(&entries).map(|(entry, it)| machine.apply(entry, it).events).collect();
-        Self { log, _writer: writer, entries, events, machine }
+        Self { log, writer, entries, events, machine }
     }
 
     fn end(&self) -> u64 {
@@ -364,6 +364,26 @@ fn a_crash_at_any_point_loses_no_record() {
         assert_eq!(applied.lacking(&restarted), [0; 0], "after {operations} operations");
     }
     assert_eq!(with_snapshot.len(), 2);
+}
+
+#[test]
+fn a_torn_file_is_reported_only_if_it_had_been_flushed() {
+    let mut applied = lives(2);
+    let disk = applied.written(4);
+    let file = files_on(&disk).remove(1);
+    let reported = |log: &Log, snapshot_end| {
+        disk.put(&file, vec![0; 100]);
+        let files = Files::new(Arc::new(disk.clone()), Path::new("node"), log.clone());
+        let mut reported = Vec::new();
+        files.find(snapshot_end, false, |first, _| reported.push(first)).unwrap();
+        assert!(!files_on(&disk).contains(&file));
+        reported
+    };
+    assert_eq!(reported(&applied.log, applied.end()), [4]);
+    assert_eq!(reported(&applied.log, 4), [0; 0], "it is newer than the snapshot");
+    applied.log.reset_to(99, 1, 7, Box::new(drop)).unwrap();
+    applied.writer.step(None);
+    assert_eq!(reported(&applied.log, 100), [0; 0], "a received snapshot has replaced the log");
 }
 
 #[test]

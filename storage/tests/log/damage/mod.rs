@@ -1,6 +1,8 @@
 //! Torn tails and flipped bits: proven entries are there or reported as a hole, unproven ones may
 //! be missing, and entries that were never written are never returned.
 
+mod torn;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
