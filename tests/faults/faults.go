@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -68,21 +67,18 @@ func partition(all []*node, isMute, isDeaf bool) {
 	}
 }
 
-// clockEpoch is odd while a clock is wrong.
-var clockEpoch atomic.Int64
-
 // jumpClock sets the wall clock of one node wrong for some seconds. A jump backwards stays within the validity of the certificates.
+// It is also longer than an outage, after which two voters could not tell otherwise which of their clocks is right.
 func jumpClock(int) {
 	n := leaderFirst()[rand.IntN(2)]
-	seconds := []int64{-1800, -60, -3, 3, 60, 8 * 3600, 40 * 86400}[rand.IntN(7)]
+	seconds := []int64{-1800, -600, -300, 3, 60, 8 * 3600, 40 * 86400}[rand.IntN(7)]
 	say("the clock of %s jumps by %d s", n.name, seconds)
 	count("clock jumps", 1)
-	clockEpoch.Add(1)
 	n.set(controlClock, seconds)
 	pause(2, 8)
 	n.set(controlClock, 0)
-	pause(1, 1)
-	clockEpoch.Add(1)
+	// One comparison of the clocks must not see two wrong ones.
+	pause(2, 2)
 }
 
 // writeBallast makes the log grow, so that the nodes take snapshots and purge.

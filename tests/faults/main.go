@@ -20,7 +20,7 @@ var (
 	chosenFaults   = flag.String("faults", strings.Join(slices.Sorted(maps.Keys(faults)), ",")+",clock", "the kinds of faults")
 	firstPort      = flag.Int("port", 31000, "the first of 50 ports on loopback")
 	keepsFolder    = flag.Bool("keep", false, "keep the nodes' data and logs even if the run is right")
-	tearsAlways    = flag.Bool("tear-always", false, "tear writes even while a voter is being replaced")
+	tearsAlways    = flag.Bool("tear-always", false, "tear the unflushed writes at every power cut, instead of at half of them")
 	isDiskLying    = flag.Bool("lying-disk", false, "a control: acknowledged writes are lost once, so the run must end wrong")
 	areQueuesLoose = flag.Bool("loose-queues", false, "a control: the queues have no order and short leases, so the run must end wrong")
 )

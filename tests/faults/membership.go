@@ -77,9 +77,6 @@ func remove() {
 
 func replace() {
 	n := leaderFirst()[rand.IntN(2)]
-	// While a voter is gone, one torn log stops the cluster (see README.md).
-	tearsNothing.Store(!*tearsAlways)
-	defer tearsNothing.Store(false)
 	cutPower(n)
 	os.RemoveAll(in(n.name + ".data"))
 	n.configure(0, nodes)

@@ -11,8 +11,9 @@ import (
 
 var (
 	warning = regexp.MustCompile(`(WARN|ERROR) .*event="(Q-\d+)"`)
-	// Q-122 and Q-123 report the loss of committed entries, and Q-212 reports a state that had diverged.
-	alarm = regexp.MustCompile(`.*(panicked|"Q-122"|"Q-123"|"Q-212").*`)
+	// Q-122 and Q-123 report the loss of committed entries, and Q-212 reports a state that had diverged. The others report
+	// a hole in the log or a damaged snapshot, which no power cut may cause.
+	alarm = regexp.MustCompile(`.*(panicked|"Q-(122|123|212|102|110|114|115)").*`)
 )
 
 func checkHashes() {
@@ -32,7 +33,7 @@ func checkHashes() {
 func checkLogs() {
 	for _, n := range nodes {
 		log, _ := os.ReadFile(in(n.name + ".log"))
-		for _, event := range []string{"a snapshot was written", "a snapshot was installed", "the log is purged"} {
+		for _, event := range []string{"a snapshot was written", "a snapshot was installed", "the log is purged", "the last write to the log was torn"} {
 			count("log: "+event, strings.Count(string(log), event))
 		}
 		for _, found := range warning.FindAllSubmatch(log, -1) {

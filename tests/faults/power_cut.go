@@ -96,7 +96,7 @@ func folderInode(path string) int64 {
 // loseUnflushed does to the files of a killed node what a power cut may do. In half of the cuts, all unflushed changes are
 // lost. Otherwise each written sector survives or not, and each folder keeps its changes of names up to some point.
 func loseUnflushed(undo string) {
-	isTorn := rand.IntN(2) == 0 && !tearsNothing.Load()
+	isTorn := (*tearsAlways || rand.IntN(2) == 0) && !tearsNothing.Load()
 	settled := map[string]bool{}
 	for _, it := range unflushed(undo) {
 		kept := filepath.Join(undo, fmt.Sprint(it.inode))

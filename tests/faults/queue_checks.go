@@ -28,18 +28,14 @@ func listQueues() (all []queueCounts, effects int) {
 	return
 }
 
-// drain waits until the workers have emptied the queues, for as long as they make progress. It does not wait for jobs that a
-// wrong clock has delayed.
+// drain waits until the workers have emptied the queues, for as long as they make progress.
 func (q *queues) drain() {
 	time.Sleep(delayTime)
 	for least, progressed := math.MaxInt, now(); least > 0; time.Sleep(time.Second) {
 		all, _ := listQueues()
 		left := 0
 		for _, it := range all {
-			left += it.pending()
-			if clockEpoch.Load() == 0 {
-				left += it.Delayed
-			}
+			left += it.pending() + it.Delayed
 		}
 		if left < least {
 			least, progressed = left, now()
@@ -92,7 +88,6 @@ func (q *queues) check() {
 	all, _ := listQueues()
 	for _, it := range all {
 		count("jobs dead", it.Dead)
-		count("delayed jobs that are overdue", it.Delayed)
 		left := it.pending() + it.Delayed
 		if missing := unfinished[it.Name]; len(missing) > left || it.Accepted != it.Done+it.Dead+left {
 			wrong("%d jobs are neither done nor dead, such as %v, and the queue has %+v", len(missing), missing[:min(3, len(missing))], it)

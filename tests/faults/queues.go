@@ -13,6 +13,9 @@ import (
 
 const leaseTime, firstBackoff, delayTime, attempts = 2 * time.Second, time.Second, 4 * time.Second, 5
 
+// The nodes know their common time only to a round trip, which can take this long on a busy machine.
+const timePrecision = time.Second
+
 // The publisher of an ordered path is at most so many jobs ahead of the workers, so that a slow machine can empty the queue.
 const backlogMax = 10
 
@@ -33,7 +36,6 @@ type job struct {
 	outcome     string // Its publication was accepted or refused, or the outcome is unknown.
 	index       string
 	sent        time.Duration
-	clockEpoch  int64
 	ids         map[string]bool
 	leases      []*lease
 	isRejected  bool
@@ -115,7 +117,7 @@ func (q *queues) publish(queue, path string, number int) {
 		}
 		return by("POST", "topics/"+path, fmt.Sprintf(`{"job":%q}`, name), headers...)
 	}
-	it := &job{queue: queue, path: path, number: number, sent: now(), clockEpoch: clockEpoch.Load(), ids: map[string]bool{}}
+	it := &job{queue: queue, path: path, number: number, sent: now(), ids: map[string]bool{}}
 	q.Lock()
 	q.jobs[fmt.Sprint(path, "#", number)] = it
 	q.Unlock()
@@ -156,10 +158,8 @@ func (q *queues) work(queue string, workers *load) {
 		q.change(got.Value.Job, func(it *job) {
 			it.ids[got.ID], it.leases = true, append(it.leases, held)
 			q.reached[it.path] = max(q.reached[it.path], it.number)
-			if queue == "delayed" && held.received-it.sent < delayTime-10*time.Millisecond && len(it.leases) == 1 {
-				if count("delayed jobs that came early", 1); it.clockEpoch%2 == 0 && it.clockEpoch == clockEpoch.Load() {
-					wrong("%s came after %v, although all clocks were right", got.Value.Job, held.received-it.sent)
-				}
+			if queue == "delayed" && held.received-it.sent < delayTime-timePrecision {
+				wrong("%s came after %v, before its delay had passed", got.Value.Job, held.received-it.sent)
 			}
 		})
 		workers.loops.Go(func() { q.handle(queue, got.Value.Job, held) })
