@@ -9,7 +9,6 @@ use quorate::config::settings::LimitSettings;
 use quorate::domain::command::{CloseSession, Command, DetachSession, OpenSession, SetAnonymous};
 use quorate::domain::effect::CloseReason;
 use quorate::domain::id::{NodeId, Position, SessionId};
-use quorate::domain::outcome::Outcome;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::gateway::GatewayLimits;
 use quorate::protocol::command::ClientCommand;
@@ -257,7 +256,7 @@ async fn a_full_cluster_refuses_a_lasting_session_and_names_the_limit() {
     };
     assert!(join_all((1..=4_096).map(is_opened)).await.contains(&false));
     let refused = Raw::connect(&node).await.refused(&node.hello()).await;
-    assert_eq!(refused.code, ErrorCode::TooManySessions);
+    assert_eq!(ErrorCode::from(refused.code), ErrorCode::TooManySessions);
     assert!(refused.text.contains("the limit session_bytes"), "{}", refused.text);
     let brief = Hello { reconnect_timeout_ms: Some(0), ..node.hello() };
     assert_eq!(Raw::connect(&node).await.welcome(&brief).await.limits.reconnect_timeout_ms, 0);

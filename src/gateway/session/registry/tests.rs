@@ -122,7 +122,7 @@ async fn a_connection_learns_that_the_roles_or_properties_have_changed() {
     let before = Arc::clone(&change.profile);
     change.change = SessionChange::Changed { before };
     registry.changed(&change, || state(&[]));
-    Arc::make_mut(&mut change.profile).roles.push("operator".to_owned());
+    Arc::make_mut(&mut change.profile).roles = ["operator".to_owned()].into();
     let waits = tokio::time::timeout(Duration::ZERO, notices.next());
     assert!(waits.await.is_err());
     registry.changed(&change, || state(&[]));
