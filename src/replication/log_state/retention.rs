@@ -319,7 +319,8 @@ mod tests {
             sealed: true,
         };
         let left = |retain_bytes, bytes| {
-            let retention = Retention { retain_bytes, ..Retention::default() };
+            let retention =
+                Retention { retain_bytes, snapshot_every_bytes: 512 * MIB, ..Retention::default() };
             let mut kept: Vec<u64> = Vec::new();
             for applied in 0..=26_u64 {
                 let segments: Vec<_> = (0..=applied).map(segment).collect();
