@@ -55,7 +55,10 @@ pub async fn clear_doubts(dir: &Path, dry_run: bool) -> Result<bool, NodeError> 
 ///
 /// # Errors
 /// As [`accept_loss`].
-pub async fn accept_damaged_end(dir: &Path, dry_run: bool) -> Result<Option<u64>, NodeError> {
+pub(crate) async fn accept_damaged_end(
+    dir: &Path,
+    dry_run: bool,
+) -> Result<Option<u64>, NodeError> {
     let directory = LockedDirectory::take(dir, Clock::system()).await?;
     let accepted = replication::accept_damaged_end(&disk(), dir, dry_run);
     directory.leave();

@@ -7,9 +7,11 @@
 //!
 //! `QUORATE_FIRST` is the first seed of many. Seeds that found a fault are kept in `regressions.txt`.
 
+mod clocks;
 mod fleet;
 mod queues;
 pub(crate) mod scarcity;
+mod torn;
 pub(crate) mod transfers;
 
 use std::collections::BTreeMap;

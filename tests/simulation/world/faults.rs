@@ -18,7 +18,7 @@
 //! | wrong clock | the wall clock of one machine, the same in the whole run, jumps by seconds or a year | the run ends |
 //!
 //! Faults that need a certain order or moment are in [`sequences`](super::sequences), those of members in
-//! [`membership`](super::membership).
+//! [`membership`](super::membership), and a torn write while members are away in [`tears`](super::tears).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -67,6 +67,7 @@ pub(crate) enum Kind {
     Unrest,
     LostQuorum,
     DamagedTail,
+    TornWrite,
     Successors,
     OlderState,
     Removed,
@@ -74,7 +75,7 @@ pub(crate) enum Kind {
 }
 
 /// How often each kind begins, per simulated minute.
-const TABLE: [(Kind, u64); 25] = [
+const TABLE: [(Kind, u64); 26] = [
     (Kind::Crash, 8),
     (Kind::CrashInWrite, 6),
     (Kind::Kill, 4),
@@ -96,6 +97,7 @@ const TABLE: [(Kind, u64); 25] = [
     (Kind::Unrest, 3),
     (Kind::LostQuorum, 3),
     (Kind::DamagedTail, 4),
+    (Kind::TornWrite, 3),
     (Kind::Successors, 4),
     (Kind::OlderState, 3),
     (Kind::Removed, 4),
@@ -126,6 +128,7 @@ impl Kind {
             Self::Unrest => "unrest",
             Self::LostQuorum => "lost quorum",
             Self::DamagedTail => "damaged tail",
+            Self::TornWrite => "torn write",
             Self::Successors => "successors",
             Self::OlderState => "older state",
             Self::Removed => "removed",
@@ -385,6 +388,7 @@ impl World {
                 | Kind::ClientsAway
                 | Kind::Unrest
                 | Kind::LostQuorum
+                | Kind::TornWrite
                 | Kind::Successors
         );
         if !self.may_strike(kind, place) {
@@ -478,6 +482,7 @@ impl World {
                 let seconds = CLOCK_ERRORS[self.random.below(CLOCK_ERRORS.len() as u64) as usize];
                 self.machines[place].set_clock_error(seconds * 1_000);
             }
+            Kind::TornWrite => _ = self.tear_without_spare().await,
             Kind::Successors => self.successors().await,
             Kind::OlderState => self.put_back_older_state(place).await,
             Kind::Removed => self.remove_member(place),

@@ -8,6 +8,7 @@ mod names;
 mod pace;
 mod sequences;
 mod stops;
+mod tears;
 mod witness;
 
 use std::collections::BTreeMap;

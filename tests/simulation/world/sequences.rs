@@ -51,7 +51,7 @@ impl World {
         let is_small = self.plan.disks == Disks::Small;
         let are_sound = || !self.plan.local_branch && !is_small && are_sound();
         match kind {
-            Kind::FullDisk => !is_small,
+            Kind::FullDisk | Kind::TornWrite => !is_small,
             Kind::WrongClock => {
                 let wrong = self.machines.iter().position(|machine| machine.clock_error_ms != 0);
                 self.plan.founders > 1 && wrong.is_none_or(|wrong| wrong == place)
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// All other machines, in random order.
-    fn others(&mut self, than: usize) -> Vec<usize> {
+    pub(super) fn others(&mut self, than: usize) -> Vec<usize> {
         let mut others: Vec<usize> =
             (0..self.machines.len()).filter(|place| *place != than).collect();
         for last in (1..others.len()).rev() {
@@ -105,7 +105,7 @@ impl World {
     }
 
     /// Lets time pass until something holds, up to this limit.
-    async fn until(&mut self, most: Duration, holds: impl Fn(&Self) -> bool) -> bool {
+    pub(super) async fn until(&mut self, most: Duration, holds: impl Fn(&Self) -> bool) -> bool {
         let end = Instant::now() + most;
         let mut tick = Instant::now() + TICK;
         loop {
@@ -130,7 +130,7 @@ impl World {
     }
 
     /// Waits until a command is acknowledged.
-    async fn until_acknowledged(&mut self) -> bool {
+    pub(super) async fn until_acknowledged(&mut self) -> bool {
         let count = |world: &Self| world.recorder.write(|history| history.acknowledged);
         let before = count(self);
         self.until(WRITE_PATIENCE, |world| count(world) > before).await
