@@ -56,7 +56,7 @@ pub(crate) const STAIRS: &[(&str, &str)] = &[
     // The definition of a remote server selects the topics to copy.
     ("topic/tree/remotes.rs", "selector"),
     // Sessions of feature levels before the security store get their former role.
-    ("session/profile.rs", "security::store"),
+    ("session/profile/mod.rs", "security::store"),
     // Session trees follow the journal, whose events carry the former trees.
     ("effect.rs", "trees::SessionTrees"),
 ];

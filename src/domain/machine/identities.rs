@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::id::SessionId;
 use crate::legacy::fixed_shares;
 use crate::limits::{ClientClass, FairShare};
-use crate::session::estimates::Estimates;
+use crate::session::record::estimates::Estimates;
 use crate::session::table::Allowance;
 
 impl Machine {

@@ -12,8 +12,8 @@ use super::store::SecurityStore;
 use super::template::{PathTemplate, TemplateSegment};
 use crate::limits::{LIST_ELEMENTS_MAX, PATH_BYTES_MAX};
 use crate::session::lists::list_elements;
+use crate::session::profile::properties;
 use crate::session::profile::{GRANTED, Profile};
-use crate::session::properties;
 
 /// Everything that decides what a client may do, apart from the rules.
 #[derive(Debug, Clone, Copy)]

@@ -2,7 +2,6 @@
 
 pub mod answered;
 pub mod delivery_settings;
-pub(crate) mod estimates;
 pub mod filter;
 pub mod handlers;
 pub mod interests;
@@ -10,7 +9,6 @@ pub mod lists;
 pub mod locks;
 pub mod messaging;
 pub mod profile;
-pub mod properties;
 pub mod record;
 pub(crate) mod secrets;
 pub mod state;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 
 use self::receipts::Receipts;
-use super::estimates::Estimates;
+use super::record::estimates::Estimates;
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::{Index, Position, SessionId};
 use crate::selector::Selector;

@@ -12,12 +12,12 @@ use crate::id::{Position, SessionId};
 use crate::limits::Exceeded;
 use crate::outcome::Rejection;
 use crate::selector::Selector;
-use crate::session::estimates::Estimates;
 use crate::session::messaging::queue::Queue;
 use crate::session::messaging::remainders::{Remainder, Remainders};
 use crate::session::messaging::shares::Shares;
 use crate::session::messaging::{Messaging, Subscription, given_name, scope_of};
 use crate::session::record::Session;
+use crate::session::record::estimates::Estimates;
 
 /// Ended members that leave their groups when their principal changes a subscription.
 const LEAVING_WITH_A_CHANGE: usize = 8;

@@ -19,7 +19,7 @@ use crate::session::locks::Lock;
 use crate::session::messaging::queue::QueuedMessage;
 use crate::session::messaging::remainders::Remainder;
 use crate::session::profile::Profile;
-use crate::session::properties::Properties;
+use crate::session::profile::properties::Properties;
 use crate::session::record::{Host, Restored, Session};
 use crate::session::secrets::Secrets;
 use crate::session::state::SessionState;

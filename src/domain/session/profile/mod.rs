@@ -1,16 +1,18 @@
 //! Who a session is: its principal, roles and properties, and how others may change them.
 
+pub mod properties;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::BufMut;
 use smol_str::SmolStr;
 
+use self::properties::Properties;
 use super::delivery_settings::{CONFLATION, DeliverySettings, EVENTS_PER_SECOND};
-use super::estimates::Estimates;
 use super::filter::ends_key;
 use super::interests::put_text;
-use super::properties::Properties;
+use super::record::estimates::Estimates;
 use crate::hash::digest;
 pub use crate::id::CLIENT_ID;
 use crate::id::Index;

@@ -1,12 +1,14 @@
 //! One session as the machine holds it.
 
+pub(crate) mod estimates;
+
 use std::sync::Arc;
 
+use self::estimates::Estimates;
 use super::answered::{ANSWERS_MAX, AnsweredRing};
-use super::estimates::Estimates;
 use super::interests::Interests;
+use super::profile::properties::Properties;
 use super::profile::{CLIENT_ID, Profile};
-use super::properties::Properties;
 use super::secrets::{Claim, Secrets};
 use super::state::SessionState;
 use crate::hash::{ItemKind, item};

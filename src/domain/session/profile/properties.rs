@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::profile::FIXED;
+use super::FIXED;
 
 /// Marks a digit after which a number continues.
 const MORE: usize = 64;

@@ -1,25 +1,15 @@
-//! The resident memory of disconnected MQTT sessions, and the time that their snapshot takes.
-//!
-//! `QUORATE_SESSIONS=200000 cargo test --release -p quorate-domain --test session_memory -- --nocapture` prints the figures.
+//! The resident memory of disconnected MQTT sessions. The test is a separate program, because it measures its whole process.
 
 #![cfg(target_os = "linux")]
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    reason = "a test that reports figures"
-)]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
-#[path = "support/sender.rs"]
+#[path = "../../src/domain/tests/support/sender.rs"]
 mod sender;
-
-use std::time::Instant;
 
 use quorate_domain::command::{Command, DetachSession, OpenSession, Subscribe};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
 use quorate_domain::session::messaging::SubscriptionOptions;
-use xxhash_rust::xxh3::xxh3_64;
 
 use self::sender::Sender;
 
@@ -33,7 +23,7 @@ fn resident_bytes() -> usize {
 
 /// Adds a device with two filters, which then disconnects. Every other device has a separate principal.
 fn add_device(sender: &mut Sender, number: usize) {
-    let session = SessionId(xxh3_64(&number.to_le_bytes()) >> 1);
+    let session = SessionId((number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1);
     let client = format!("thermostat-{number:09}");
     let principal = if number.is_multiple_of(2) { "fleet" } else { &client };
     let properties = [
@@ -72,7 +62,7 @@ fn add_device(sender: &mut Sender, number: usize) {
 
 #[test]
 fn a_disconnected_session_takes_less_than_it_is_counted_with_and_at_most_two_kibibytes() {
-    let count: usize = std::env::var("QUORATE_SESSIONS").map_or(10_000, |it| it.parse().unwrap());
+    let count = 10_000;
     let mut sender = Sender::new();
     sender.time_ms = 1_800_000_000_000;
     // The first half also fills the audit trail.
@@ -81,20 +71,16 @@ fn a_disconnected_session_takes_less_than_it_is_counted_with_and_at_most_two_kib
     (count / 2..count).for_each(|number| add_device(&mut sender, number));
     let applied = (resident_bytes() - before) / (count - count / 2);
 
-    let began = Instant::now();
     let records: Vec<_> = sender.machine.to_records().collect();
-    let (writing, before, began) = (began.elapsed(), resident_bytes(), Instant::now());
+    let before = resident_bytes();
     let machine = Machine::from_records(records.iter().cloned()).unwrap();
-    let (loading, restored) = (began.elapsed(), (resident_bytes() - before) / count);
+    let restored = (resident_bytes() - before) / count;
 
     let usage = machine.sessions().usage();
     let counted = (usage.bytes + usage.answers_bytes) / count;
-    println!("bytes of a session: {applied} applied, {restored} restored, {counted} counted");
-    println!(
-        "time of a session: {:?} to write, {:?} to load",
-        writing / count as u32,
-        loading / count as u32
-    );
     assert_eq!((usage.detached, usage), (count, sender.machine.sessions().usage()));
-    assert!(applied.max(restored) <= counted.min(SESSION_BYTES_MAX));
+    assert!(
+        applied.max(restored) <= counted.min(SESSION_BYTES_MAX),
+        "{applied} {restored} {counted}"
+    );
 }

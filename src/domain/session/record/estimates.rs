@@ -16,25 +16,25 @@ impl Estimates {
     }
 
     /// A session with its places in the indexes, without selections and answers.
-    pub(super) fn session(self) -> usize {
+    pub(in crate::session) fn session(self) -> usize {
         self.either(1_024, 768)
     }
 
-    pub(super) fn property(self) -> usize {
+    pub(in crate::session) fn property(self) -> usize {
         self.either(64, 4)
     }
 
-    pub(super) fn role(self) -> usize {
+    pub(in crate::session) fn role(self) -> usize {
         self.either(64, 48)
     }
 
     /// The receipts of a session, without subscriptions and unreleased messages.
-    pub(super) fn messaging(self) -> usize {
+    pub(in crate::session) fn messaging(self) -> usize {
         self.either(2_048, 320)
     }
 
     /// A named subscription. Its selector is counted with the selections.
-    pub(super) fn subscription(self) -> usize {
+    pub(in crate::session) fn subscription(self) -> usize {
         self.either(128, 64)
     }
 
