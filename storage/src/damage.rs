@@ -37,7 +37,8 @@ pub struct Cut {
     pub is_accepted: bool,
 }
 
-/// A write that had reached the disk only in part, and was cut off. It was never acknowledged.
+/// A write that had reached the disk only in part, and was cut off. Unless the disk has lost a flushed sector, it was
+/// never acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TornWrite {
     /// The index after the last entry that is kept.

@@ -9,11 +9,16 @@ use tokio::time::Instant;
 
 use crate::profile::{ProfileArguments, unseen};
 use crate::{output, runtime};
+use quorate_client::{ConnectFailed, SessionlessReadError};
 use quorate_runtime::clock::{CLOCK_OFFSET_MS_MAX, Clock};
 use quorate_runtime::supervisor::ExitCode;
 
 /// Interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node that starts without a leader has no state with which it could check a login.
+const WHY_SILENT: &str = " (a node opens its client port only once it has found a leader; until then, `/ready` at its \
+    `http.listen` address and its log say what it waits for, such as missing members or `quorate log repair --accept-loss`)";
 
 pub(super) async fn run(
     profile: &ProfileArguments,
@@ -26,8 +31,12 @@ pub(super) async fn run(
     loop {
         let waits_for = || "a node that shows the cluster's status".to_owned();
         let status = runtime::with_waiting_notes(waits_for, onlooker.cluster_status()).await;
+        let is_silent =
+            matches!(status, Err(SessionlessReadError::Connect(ConnectFailed::TimedOut { .. })));
+        let hint = if is_silent { WHY_SILENT } else { "" };
         let status = status.map_err(unseen);
-        let status = status.context("no node returned the cluster's status")?;
+        let status =
+            status.with_context(|| format!("no node returned the cluster's status{hint}"))?;
         let status: Value =
             serde_json::from_slice(&status).context("the node's status is not valid JSON")?;
         if json {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_storage::identity::IdentityFile;
-use quorate_storage::inspect::OverlayDisk;
+use quorate_storage::inspect::{OverlayDisk, stored_commit_index};
 use quorate_storage::{Disk, Log, LogError, LogOptions, OpenError, Step, Tail, layout};
 
 use crate::bootstrap::phase::BootstrapPhase;
@@ -44,7 +44,7 @@ pub fn accept_damaged_end(
     after_trial(disk, dry_run, |disk| {
         let roster = roster_of_voter(disk, dir)?.filter(|roster| roster.voters().count() > 1);
         let Some(roster) = roster else { return Ok(None) };
-        let options = LogOptions::new(roster.cluster.0, roster.lineage.0);
+        let options = log_options(disk, dir, &roster);
         Ok(quorate_storage::accept_damaged_end(disk, &layout::log_dir(dir), &options)?)
     })
 }
@@ -81,11 +81,17 @@ fn roster_of_voter(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<Roster>, A
     Ok(votes.then(|| roster.clone()))
 }
 
+/// The options with which a start judges the end of the log.
+fn log_options(disk: &Arc<dyn Disk>, dir: &Path, roster: &Roster) -> LogOptions {
+    let known_flushed = stored_commit_index(disk, dir);
+    LogOptions { known_flushed, ..LogOptions::new(roster.cluster.0, roster.lineage.0) }
+}
+
 fn clear(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<()>, AcceptLossError> {
     let Some(roster) = roster_of_voter(disk, dir)? else { return Ok(None) };
     let voters: Vec<_> = roster.voters().collect();
     let [own] = voters[..] else { return Ok(None) };
-    let options = LogOptions::new(roster.cluster.0, roster.lineage.0);
+    let options = log_options(disk, dir, &roster);
     let opened = Log::open(Arc::clone(disk), &layout::log_dir(dir), options);
     let (log, mut writer, report) = match opened {
         Err(OpenError::Hole(_)) => return Ok(None),

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorate_storage::inspect::stored_commit_index;
 use quorate_storage::{Log, OpenError};
 use tokio::sync::mpsc;
 
@@ -16,7 +17,6 @@ use crate::error::StartError;
 use crate::log_state::Retention;
 use crate::log_state::error::StorageError;
 use crate::log_state::storage::{ReplicaStorage, when_there_is_space};
-use crate::members::committed::CommittedFile;
 use crate::members::directory_check::Dismissal;
 use crate::members::directory_check::publish_log_end;
 use crate::peer::{IncomingStream, Mesh};
@@ -136,7 +136,7 @@ pub(super) async fn open_storage(
     groups: &Groups,
 ) -> Result<ReplicaStorage, StartError> {
     let options = directory.storage_options(retention)?;
-    let flushed = CommittedFile::open(&directory.disk, &directory.dir).stored_index();
+    let flushed = stored_commit_index(&directory.disk, &directory.dir);
     let open = || ReplicaStorage::open_with(&options, directory.vote(), flushed, &groups.storage);
     let opened = when_there_is_space(StorageError::is_disk_full, open).await?;
     if opened.is_vote_unproven {

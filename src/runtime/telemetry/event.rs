@@ -95,7 +95,8 @@ events! {
     #[remedy = "Nothing."]
     LOG_OPENED = "Q-100";
     /// The last write to the log had reached the disk only in part (a torn write), and has been truncated.
-    #[remedy = "Nothing. This is expected after a power failure, and the write had not been acknowledged."]
+    #[remedy = "Nothing, if the machine has lost power or crashed: a write that this interrupts is not acknowledged. \
+        Otherwise check the disk, because it has lost data. The remains of the write are in `log/torn`."]
     LOG_TAIL_CUT = "Q-101";
     /// A part of the log that had already been flushed to disk is damaged.
     #[remedy = "Check the disk. The field `segment` identifies the file. The node serves no clients until the log is \

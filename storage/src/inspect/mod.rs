@@ -238,6 +238,16 @@ impl Inspection {
     }
 }
 
+/// The entry that a node has last recorded as committed and flushed, if that record is readable. Changes nothing.
+#[must_use]
+pub fn stored_commit_index(disk: &Arc<dyn Disk>, dir: &Path) -> Option<u64> {
+    let overlay = Arc::new(OverlayDisk::new(Arc::clone(disk)));
+    let folder = crate::disk::Folder::existing(overlay, dir);
+    let content = crate::MirroredFile::open_in(folder, "committed").ok()?.1?;
+    // The content begins with its version.
+    crate::format::read_u64(&content, 1).filter(|_| content.first() == Some(&1))
+}
+
 fn open_log(
     overlay: &OverlayDisk,
     dir: &Path,
@@ -249,6 +259,7 @@ fn open_log(
     options.segment_bytes = 1 << 20;
     options.tail_bytes_max = 1 << 20;
     let disk: Arc<dyn Disk> = Arc::new(overlay.clone());
+    options.known_flushed = stored_commit_index(&disk, dir);
     let (log, _writer, report) = Log::open(disk, &layout::log_dir(dir), options)?;
     let next_index = log.next_index();
     Ok(LogFacts {

@@ -141,7 +141,7 @@ impl Findings {
                     self.add(Severity::Doubt, &log_dir, what).place(segment, offset, from_index);
                 }
                 if let Some(TornWrite { from_index, segment, offset }) = log.report.torn {
-                    let what = "the last write is torn and was never acknowledged; the next start truncates it";
+                    let what = "the last write lacks a sector, as after a power failure; the next start truncates it";
                     self.add(Severity::Note, &log_dir, what).place(segment, offset, from_index);
                 }
                 if !log.report.hard_state_proven {

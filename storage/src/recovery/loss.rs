@@ -127,10 +127,9 @@ pub fn accept_loss(
 }
 
 /// Records that an operator accepts the loss of the log's damaged end, and returns the first entry that may be lost. `None`
-/// if the end is in no doubt, or if the log has a hole that sound entries follow: any peer with its entries can fill that.
+/// if nothing is damaged. A log with a hole is cut off there.
 ///
-/// A hole in the last entries is cut off, because only a leader can say which entries belong there. The doubt remains until
-/// it is cleared, so that the node still tells its peers that it may lack what it has acknowledged.
+/// The doubt remains until it is cleared, so that the node still tells its peers that it may lack what it has acknowledged.
 ///
 /// # Errors
 /// [`LossError`].
@@ -149,13 +148,13 @@ pub fn accept_damaged_end(
     };
     match survey(Arc::clone(disk), dir, options)? {
         Diagnosis::Sound => drop(Log::open(Arc::clone(disk), dir, options.clone())?),
-        Diagnosis::Repairable(RepairPlan { hole, chain: None, .. }) => {
+        Diagnosis::Repairable(RepairPlan { hole, .. })
+        | Diagnosis::Unrepairable(Unrepairable { hole, .. }) => {
             // Recorded before the evidence is moved away.
             let Hole { segment, offset, index: from_index, .. } = hole;
             accept(Some(Cut { from_index, segment, offset, is_accepted: true }))?;
             accept_loss(disk, dir, options, None)?;
         }
-        Diagnosis::Repairable(_) | Diagnosis::Unrepairable(_) => return Ok(None),
     }
     accept(None)
 }

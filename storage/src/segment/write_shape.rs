@@ -2,7 +2,8 @@
 //!
 //! Each write to a segment begins with a durable mark, goes over zeros, and is flushed before the next one begins. A power
 //! failure therefore leaves any subset of the sectors of one write, with zeros or the end of the file in place of the others.
-//! Such a write was never acknowledged. Any other damage may have hit a write that was.
+//! Such a write was never acknowledged. Any other damage may have hit a write that was. A disk that replaces the last flushed
+//! sectors by zeros leaves the same shape as a power failure, and only evidence outside the log can show that.
 //!
 //! Zeros alone do not show a missing sector, because a value may consist of zeros. So the mark of a group that spans sectors
 //! states the group's [`WriteShape`].

@@ -2,6 +2,7 @@
 
 mod accepted_loss;
 mod backups;
+mod damaged_end;
 mod dev_backups;
 mod late_rollback;
 mod network_backups;

@@ -46,8 +46,8 @@ enum Subcommands {
     Diff(diff::Diff),
     /// Continue without the damaged entries of a log that no other node can repair.
     ///
-    /// A cluster member repairs its log from the other nodes at startup. It needs this command only if the end of its
-    /// log is damaged, and no leader can be elected without its vote.
+    /// A cluster member repairs its log from the other nodes at startup. It needs this command only if no running member
+    /// can do that, and no leader can be elected without its vote.
     Repair(Repair),
 }
 
@@ -201,7 +201,7 @@ fn repair(arguments: &Repair) -> anyhow::Result<ExitCode> {
                 output::json(&json!({ "damaged": true, "dry_run": dry_run, "doubtful_from": from }))
             }
             false => output::line(format!(
-                "the end of the log is damaged; entries from {from} on are lost unless another member has them\n{outcome}"
+                "the log is damaged; entries from {from} on are lost unless another member has them\n{outcome}"
             )),
         }
         return Ok(ExitCode::DONE);

@@ -188,12 +188,12 @@ fn log_report(report: &OpenReport, dir: &Path) {
         "the log is open"
     );
     if let Some(torn) = &report.torn {
-        tracing::info!(
+        tracing::warn!(
             event = event::LOG_TAIL_CUT,
             from_index = torn.from_index,
             segment = torn.segment,
             offset = torn.offset,
-            "the last write to the log was torn and had not been acknowledged, and was truncated"
+            "the last write to the log was torn, as by a power failure, and was truncated"
         );
     }
     if let Tail::Cut(cut) = &report.tail {

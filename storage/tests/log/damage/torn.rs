@@ -206,7 +206,9 @@ fn an_accepted_loss_holds_for_that_damage_only() {
         assert_eq!(accept(&write.disk.fork()), None, "nothing is damaged");
         let disk = write.disk.fork();
         flip(&disk, 250);
-        assert_eq!(accept(&disk), None, "a peer can fill a hole that an entry follows");
+        assert_eq!(accept(&disk), Some(0), "a hole that an entry follows");
+        let log = try_open(&disk).unwrap();
+        assert!(log.log.is_loss_accepted() && log.contents().is_empty());
 
         let disk = write.disk.fork();
         flip(&disk, write.range.end - 1);
