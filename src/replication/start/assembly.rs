@@ -12,7 +12,7 @@ use quorate_storage::index::{Index, IndexLocation};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Groups, write_or_wait};
-use crate::background::cluster_duties::{ClusterDuties, Progress};
+use crate::background::cluster_duties::{ClusterDuties, Progress, SECOND_CLOCK_PATIENCE};
 use crate::background::oldest_entry::OldestEntry;
 use crate::background::quorum_watch::{LeaderContact, QuorumView};
 use crate::background::remote_links::RemoteLinks;
@@ -68,6 +68,8 @@ pub(super) struct Assembly {
     pub(super) member: Member,
     /// The members as the directory had them.
     pub(super) roster: Roster,
+    /// The settings are not those of a cluster of one node.
+    pub(super) expects_peers: bool,
     pub(super) peers: Peers,
     pub(super) directory: Directory,
     pub(super) known: KnownPeers,
@@ -139,6 +141,7 @@ impl Assembly {
         self.spawn_lifecycle(&core, &voting, quarantine, is_diverged);
         let Restored { committed, lineage_over, .. } = restored;
         let group = &core.groups.consensus;
+        let lacks_voters = self.expects_peers && self.roster.voters().count() == 1;
         let cluster_duties = ClusterDuties {
             core: Arc::clone(&core),
             roster: self.roster.clone(),
@@ -148,6 +151,7 @@ impl Assembly {
             dead_member_timeout: self.timing.dead_member_timeout,
             state_bytes: self.retention.state_bytes,
             keeps_unset_topics: self.retention.keeps_unset_topics,
+            second_clock_due: lacks_voters.then(|| self.clock.now() + SECOND_CLOCK_PATIENCE),
             progress,
             clock: self.clock,
             supervisor: group.clone(),

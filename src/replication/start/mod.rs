@@ -162,6 +162,7 @@ impl Replication {
         let check = || switches::check(&directory, &name, &switches, &groups.storage);
         let change = when_there_is_space(StartError::is_disk_full, check).await?;
         let known = KnownPeers::open(&disk, &directory.dir);
+        let expects_peers = formation.expect != Some(1);
         // A node that has known a cluster must not create another one.
         let former = FormerMember::read(&disk, &directory.dir);
         let may_found = known.all().is_empty() && former.is_none();
@@ -202,6 +203,7 @@ impl Replication {
             let assembly = Assembly {
                 member: Member { name, id, cluster, lineage, incarnation, feature_level },
                 roster,
+                expects_peers,
                 peers,
                 directory,
                 known,

@@ -78,7 +78,8 @@ impl Comparison {
         let asked = roster.voters().filter(|voter| voter.id != core.member.id);
         let mut answers: FuturesUnordered<_> = asked.map(|voter| read(&core, voter.id)).collect();
         let own = votes.then(|| self.own_clock());
-        let mut round = Round { voters, own, others: Vec::new(), timeless: 0, logged: 0 };
+        let (logged, is_in_use) = (self.logged(), core.clock.is_compared());
+        let mut round = Round { voters, own, others: Vec::new(), timeless: 0, logged, is_in_use };
         while let Some(answer) = answers.next().await {
             match answer {
                 Answer::Time(reading) => round.others.push(reading),
@@ -92,9 +93,7 @@ impl Comparison {
             }
         }
         let has_waited = self.has_waited();
-        let logged_ms = core.log_state.state.lock().machine.wall_time_ms();
-        let logged_us = i64::try_from(logged_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
-        round.logged = logged_us.saturating_sub(core.clock.steady_us());
+        round.logged = self.logged();
         match round.decide(self.former()) {
             Some(next) => self.adopt(next, &round),
             None => core.rpc_server.time_standing.lock().has_majority = false,
@@ -111,6 +110,13 @@ impl Comparison {
         }
     }
 
+    /// The stamp of the newest applied entry, as an offset from the steady time.
+    fn logged(&self) -> i64 {
+        let logged_ms = self.core.log_state.state.lock().machine.wall_time_ms();
+        let logged_us = i64::try_from(logged_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
+        logged_us.saturating_sub(self.core.clock.steady_us())
+    }
+
     fn former(&self) -> Estimate {
         let first = || Estimate { time: self.own_clock().earliest, standing: Standing::default() };
         self.estimate.unwrap_or_else(first)
@@ -121,7 +127,7 @@ impl Comparison {
         self.core.clock.set_common((!is_sole_voter).then_some(next.time));
         *self.core.rpc_server.time_standing.lock() = next.standing;
         self.estimate = Some(next);
-        if next.standing.is_known {
+        if next.standing.is_known || round.voters == 1 {
             self.core.clock.mark_compared();
         }
     }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::hold::Hold;
 pub(crate) use self::level::awaited_level;
@@ -42,6 +43,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROPOSED_AT_ONCE: usize = 64;
 /// How long a proposal may take before it is made again.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long the only voter of a cluster that expects more waits for a second clock before it acts by date.
+pub(crate) const SECOND_CLOCK_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Progress of the bootstrap and of this node's start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +75,8 @@ pub(crate) struct ClusterDuties {
     pub(crate) state_bytes: Option<u64>,
     /// Whether topics that messages have added stay although they never had a value.
     pub(crate) keeps_unset_topics: bool,
+    /// Until when the duties that go by date wait for a second voter to confirm the time, as after a restore.
+    pub(crate) second_clock_due: Option<Instant>,
     pub(crate) progress: watch::Sender<Progress>,
     pub(crate) clock: Clock,
     pub(crate) supervisor: Supervisor,
@@ -96,15 +101,25 @@ impl ClusterDuties {
         self.await_served_level(drawn_password.as_ref()).await;
         self.report_capacity().await;
         self.progress.send_replace(Progress::Started { drawn_password });
+        let by_date = async {
+            while self.awaits_second_clock() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            tokio::join!(self.follow_removal_policies(), self.follow_queues());
+        };
         // Removals may take long, and the other duties cannot wait.
         tokio::join!(
             self.lead(),
-            self.follow_removal_policies(),
+            by_date,
             self.follow_views(),
             self.follow_rules(),
-            self.follow_queues(),
             self.follow_capacity()
         );
+    }
+
+    fn awaits_second_clock(&self) -> bool {
+        self.second_clock_due.is_some_and(|due| self.clock.now() < due)
+            && !self.core.rpc_server.time_standing.lock().is_known
     }
 
     /// Proposes what this node has concluded as leader, and apply cannot check again. It is never forwarded: under another
@@ -139,7 +154,9 @@ impl ClusterDuties {
             let Some(now_ms) = self.core.log_time.now_ms() else { continue };
             self.update_hold(&mut hold, &silent, now_ms).await;
             self.expire_sessions(&hold, now_ms).await;
-            self.expire_credentials().await;
+            if !self.awaits_second_clock() {
+                self.expire_credentials().await;
+            }
             self.publish_wills(&hold, now_ms).await;
             self.remove_dead_member(&mut silences).await;
             self.core.align_members(&mut growth).await;
