@@ -6,7 +6,7 @@ use crate::command::{Command, RecordReceipts, SetOrAdd};
 use crate::context::Context;
 use crate::id::SessionId;
 use crate::legacy::fixed_shares;
-use crate::limits::{ClientClass, FairShare};
+use crate::limits::ClientClass;
 use crate::session::record::estimates::Estimates;
 use crate::session::table::Allowance;
 
@@ -45,13 +45,6 @@ impl Machine {
         let room_bytes = context.state_limit.map_or(u64::MAX, |limit| {
             limit.topics_bytes().saturating_sub(self.topics_bytes()).max(limit.reserve_bytes())
         });
-        // A fleet with one principal can take all but a 64th of the state limit, which serves the other backends and the administrators.
-        let service_pool = context.state_limit.map_or(FairShare::new(u64::MAX, 0), |limit| {
-            let capacity =
-                limit.bytes.saturating_sub(self.topics_bytes()).max(limit.reserve_bytes());
-            let reserve = limit.reserve_bytes() / 4;
-            FairShare::new(capacity - reserve, reserve)
-        });
         let new_roles: Vec<String>;
         let (principal, roles) = match command {
             Command::Reauthenticate(login)
@@ -84,7 +77,7 @@ impl Machine {
             sessions_max: entitlement.limits.sessions.unwrap_or(u64::MAX),
             bytes_max: entitlement.limits.bytes.unwrap_or(u64::MAX),
             room_bytes,
-            service_pool,
+            is_opening: matches!(command, Command::OpenSession(_)),
             is_upkeep: is_upkeep(command),
         })
     }

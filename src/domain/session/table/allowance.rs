@@ -16,10 +16,19 @@ pub(crate) struct Allowance {
     pub(crate) bytes_max: u64,
     /// The memory that the topics leave to all sessions.
     pub(crate) room_bytes: u64,
-    /// That memory with the reserve of the state limit, as backends and administrators share it.
-    pub(crate) service_pool: FairShare,
+    pub(crate) is_opening: bool,
     /// An existing client cannot do without the command.
     pub(crate) is_upkeep: bool,
+}
+
+/// The memory for the sessions of backends and administrators. As those of end users, they leave about an eighth of the room to the
+/// messages for absent devices. A device that was admitted last can still subscribe, and an administrator can still connect when
+/// wills have taken the rest.
+fn service_pool(class: ClientClass, room_bytes: u64, is_opening: bool) -> FairShare {
+    let part = room_bytes / 64;
+    let open = if is_opening { 56 } else { 57 };
+    let reserve = if class == ClientClass::Administrator { 12 } else { 1 };
+    FairShare::new(open * part, reserve * part)
 }
 
 impl SessionTable {
@@ -60,7 +69,7 @@ impl SessionTable {
         growth: usize,
         small_and_transient: bool,
     ) -> Result<(), Exceeded> {
-        let Some(Allowance { class, bytes_max, room_bytes, service_pool, is_upkeep, .. }) =
+        let Some(Allowance { class, bytes_max, room_bytes, is_opening, is_upkeep, .. }) =
             self.allowance
         else {
             return Ok(());
@@ -82,7 +91,7 @@ impl SessionTable {
                 }
             }
             _ if is_needed || !self.bounds.are_lifted => return Ok(()),
-            _ => (service_pool, Limit::SessionBytes),
+            _ => (service_pool(class, room_bytes, is_opening), Limit::SessionBytes),
         };
         let grown = |usage: Usage| (usage.bytes + usage.answers_bytes + growth) as u64;
         let demand = Demand { total: grown(self.usage), own: grown(own) };

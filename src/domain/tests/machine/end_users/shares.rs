@@ -115,7 +115,10 @@ fn a_fleet_with_one_principal_fills_the_memory_and_leaves_room_for_others() {
     };
     assert_eq!(limit_of(&refusal), Limit::SessionBytes);
     assert!(public.0.machine.sessions().usage().detached > 32_768);
-    assert!((limit / 100 * 98..limit).contains(&public.0.machine.state_bytes()));
+    // The rest below the topics' part of the limit is for queued messages.
+    assert!((limit / 100 * 81..limit / 100 * 83).contains(&public.0.machine.state_bytes()));
+    let last = public.0.machine.sessions().iter().last().unwrap().id();
+    assert_eq!(public.apply(Some(last), &subscribe(1, ">team/a".to_owned(), false)), Outcome::Done);
     for role in ["TOPIC_CONTROL", "ADMINISTRATOR"] {
         assert!(public.open(&format!("app:{role}"), role).is_ok(), "{role}");
     }
