@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn a_machine_that_has_slept_takes_the_time_of_the_other() {
         assert_eq!(after(&round(3, 0, &[running(0, 0)]), Some(-60)), Some((0, true)));
-        // Its wall clock has stood still too, and the log has gone on.
+        // Its wall clock has stopped too, and the log has gone on.
         assert_eq!(after(&round(3, -WEEK, &[running(0, 0)]), Some(-WEEK)), Some((0, true)));
         assert_eq!(after(&round(3, 0, &[running(-WEEK, -WEEK)]), Some(0)), Some((0, true)));
     }

@@ -102,7 +102,7 @@ fn any_subset_of_the_sectors_of_a_write_is_cut_without_doubt() {
                         bytes[sector].fill(0);
                     }
                 });
-                // The loss of a single bit cannot be told from a flipped one.
+                // The loss of a single bit cannot be distinguished from a flipped one.
                 let left = disk.bytes(&write.path).unwrap();
                 let lost_bits = left.iter().zip(&write.whole).map(|(a, b)| (a ^ b).count_ones());
                 if lost_bits.sum::<u32>() > 1 {
