@@ -199,8 +199,10 @@ class Trial:
         role, principal = f"DEVICE{time.time_ns()}", self.fleet.principal(0)
         self.cluster.apply(role_rule(role))
         found = beside(self.cluster, lambda: self.cluster.apply(f'assign roles "{principal}" ["{role}"]'))
-        left = self.cluster.sessions(f'$Principal is "{principal}" and not hasRoles "{role}"')
-        assert not left, f"{len(left)} sessions lack the new role; {found}"
+        # A filter matches the new role at once, but a listing shows it only when the change has reached the session.
+        sample = self.cluster.sessions(f'$Principal is "{principal}" and $SessionId matches ".*0"')
+        left = sum(role not in session["roles"] for session in sample)
+        assert sample and not left, f"{left} of {len(sample)} sampled sessions lack the new role; {found}"
         return found
 
     def snapshot(self) -> str:

@@ -226,15 +226,16 @@ impl Configuration {
         self.trees.review(&self.security)
     }
 
-    /// The tree in which a session sees topics; none: the topic tree.
+    /// The tree in which one of these sessions sees topics, by the roles with which it receives messages; none: the topic tree.
     #[must_use]
-    pub fn tree_of(&self, session: &Session) -> Option<Arc<SessionTree>> {
-        match self.trees.is_empty() {
-            true => None,
-            false => {
-                self.trees.of(&FilteredSession::of(session, &self.members), self.security().store())
-            }
+    pub fn tree_of(&self, session: &Session, sessions: &SessionTable) -> Option<Arc<SessionTree>> {
+        if self.trees.is_empty() {
+            return None;
         }
+        let profile = sessions.profile_for_tree(session);
+        let seen =
+            FilteredSession { profile: &profile, ..FilteredSession::of(session, &self.members) };
+        self.trees.of(&seen, self.security().store())
     }
 
     /// How often changes for all sessions may have changed what one of them sees: of the permissions of roles, and of

@@ -14,6 +14,7 @@ use crate::security::permission::{PathPermission, PathPermissions};
 use crate::security::rights::{KnownRights, Rights, RoleRights};
 use crate::session::filter::FilteredSession;
 use crate::session::messaging::shares::{Group, Member, Readiness, Selecting};
+use crate::session::profile::Profile;
 use crate::session::record::Session;
 use crate::session::table::SessionTable;
 use crate::topic::path::TopicPath;
@@ -218,7 +219,7 @@ impl Judge<'_> {
             Some(_) if member.is_queued && session.reconnect_timeout_ms() > 0 => Readiness::Later,
             Some(_) => return Some(Seat { readiness: Readiness::Never, reader }),
         };
-        let readiness = match self.hides(above, session) {
+        let readiness = match self.hides(above, session, &profile) {
             Some(false) => presence,
             Some(true) => Readiness::Never,
             None => Readiness::Unknown,
@@ -247,9 +248,17 @@ impl Judge<'_> {
     ///
     /// The publisher is not refused for the filters of others, and nothing is disclosed: a session is sent only what its tree
     /// shows, whatever was dealt to it.
-    fn hides(&mut self, above: &[&BranchMapping], session: &Session) -> Option<bool> {
+    fn hides(
+        &mut self,
+        above: &[&BranchMapping],
+        session: &Session,
+        profile: &Profile,
+    ) -> Option<bool> {
         for mapping in above.iter().rev() {
-            let session = FilteredSession::of(session, self.configuration.members());
+            let session = FilteredSession {
+                profile,
+                ..FilteredSession::of(session, self.configuration.members())
+            };
             match mapping.target_within(
                 &session,
                 self.configuration.security().store(),

@@ -22,14 +22,13 @@ use crate::limits::COMMAND_WORK_MAX;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::rights::KnownRights;
 use crate::session::state::SessionInput;
+use crate::session::table::backlog::DECISION_WORK;
 use crate::session::table::backlog::consequences::{Consequences, Fate};
 use crate::session::table::{PENDING_CHANGES_MAX, PageWork, SessionTable};
 use crate::topic::tree::TopicTree;
 
 /// Work of finding a session and reading its profile.
 const VISIT_WORK: usize = 1_000;
-/// Further work of that for each pending change.
-const DECISION_WORK: usize = 200;
 /// Work of giving a session other roles, with its event.
 const ROLES_WORK: usize = 10_000;
 /// Bytes of a profile that are hashed for one unit of work.

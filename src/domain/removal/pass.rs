@@ -115,13 +115,17 @@ pub(crate) fn hold(
             let path = &topic.info().path;
             let mut rights = std::mem::take(&mut visits.rights);
             let sessions = facts.sessions.iter();
-            let sessions = sessions.take_while(|it| visits.visit(|| it.selections().work(path)));
+            let sessions = sessions.take_while(|it| {
+                visits.visit(|| it.selections().work(path) + facts.sessions.upcoming_work(it))
+            });
             let is_subscribed = |session: &&Session| session.selections().matches(path);
             let bound = *bound as usize;
             let may_read = |session: &&Session| {
                 facts.readers.is_none_or(|security| {
-                    let rights = rights.of(security, Identity::of(session.profile()));
-                    rights.may(PathPermission::ReadTopic, path.as_str())
+                    facts.sessions.upcoming_profile(session).is_some_and(|profile| {
+                        let rights = rights.of(security, Identity::of(&profile));
+                        rights.may(PathPermission::ReadTopic, path.as_str())
+                    })
                 })
             };
             let count = sessions.filter(is_subscribed).filter(may_read).take(bound).count();
@@ -132,11 +136,16 @@ pub(crate) fn hold(
         ConditionKind::NoSession { text, filter } => {
             let known = visits.matched.get(text).copied();
             !known.unwrap_or_else(|| {
-                let sessions =
-                    facts.sessions.iter().map(|it| FilteredSession::of(it, facts.members));
+                let table = facts.sessions;
+                let sessions = table.iter().map(|it| (it, FilteredSession::of(it, facts.members)));
                 let matched = sessions
-                    .take_while(|session| visits.visit(|| filter.work(session)))
-                    .any(|session| filter.matches(&session));
+                    .take_while(|(it, seen)| {
+                        visits.visit(|| filter.work(seen) + table.upcoming_work(it))
+                    })
+                    .any(|(it, seen)| {
+                        let Some(profile) = table.upcoming_profile(it) else { return false };
+                        filter.matches(&FilteredSession { profile: &profile, ..seen })
+                    });
                 visits.matched.insert(text.clone(), matched);
                 matched
             })

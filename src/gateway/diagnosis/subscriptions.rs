@@ -57,7 +57,7 @@ impl<'a> Inspection<'a> {
             view,
             session,
             rights: context.credentials.rights.of(view, session),
-            tree: view.configuration().tree_of(session),
+            tree: view.configuration().tree_of(session, view.sessions()),
             viewer,
             front: context.stream_front.get().map(|front| &**front),
         }
@@ -156,7 +156,9 @@ impl<'a> Inspection<'a> {
 
     fn rule_at(&self, path: &str) -> String {
         let store = self.view.configuration().security().store();
-        store.explain_for(Identity::of(self.session.profile()), ReadTopic, path).1.to_string()
+        let receiving = self.view.sessions().receiving_profile(self.session);
+        let profile = receiving.as_deref().unwrap_or(self.session.profile());
+        store.explain_for(Identity::of(profile), ReadTopic, path).1.to_string()
     }
 
     fn count_topics(&self, subscribed: &Subscribed<'_>, shares: usize, sees_rules: bool) -> Value {

@@ -52,7 +52,8 @@ pub(super) fn mappings_have_authors(fixture: &mut Fixture) -> [bool; 5] {
         older.run_script(script);
         let restored = Machine::from_records(older.machine.to_records()).unwrap();
         assert_eq!(restored.hash(), older.machine.hash());
-        let tree = restored.configuration().tree_of(restored.session(BOB).unwrap());
+        let tree =
+            restored.configuration().tree_of(restored.session(BOB).unwrap(), restored.sessions());
         let seen = tree.expect("the real topics stay hidden").topic_path(&path("team/plan"));
         seen == Some(path("teams/blue/plan"))
     })
@@ -98,5 +99,6 @@ fn with_mapping(filter: &str) -> Fixture {
 }
 
 fn is_mapped(fixture: &Fixture, session: SessionId) -> bool {
-    fixture.machine.configuration().tree_of(fixture.machine.session(session).unwrap()).is_some()
+    let machine = &fixture.machine;
+    machine.configuration().tree_of(machine.session(session).unwrap(), machine.sessions()).is_some()
 }

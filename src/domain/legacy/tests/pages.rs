@@ -8,17 +8,21 @@ use crate::command::archive::StoredCommand;
 use crate::command::entry::{Payload, Proposal};
 use crate::command::{
     Command, ControlSessions, DetachSession, FollowRules, MoveSession, OpenSession, PublishWill,
-    Reauthenticate, RevocationChange, RevokeLogins, SessionControl,
+    PutBranchMapping, Reauthenticate, RevocationChange, RevokeLogins, SessionControl, Subscribe,
 };
 use crate::effect::{Effect, SessionChange};
 use crate::id::{Index, Origin, SessionId};
 use crate::machine::{Machine, invariants};
 use crate::outcome::{Outcome, Rejection};
+use crate::removal::RemovalPolicy;
+use crate::removal::pass::{Facts, Visits, hold};
+use crate::session::messaging::SubscriptionOptions;
 use crate::session::profile::{EXPIRY_TIME, ProfileChange};
 use crate::session::record::{Host, Session};
 use crate::session::table::PENDING_CHANGES_MAX;
 use crate::session::table::backlog::consequences::Consequences;
 use crate::topic::specification::TopicType;
+use crate::topic::tree::removals::RemovalRecord;
 
 /// More sessions than the first page changes or ends.
 const FLEET: u64 = 4_000;
@@ -27,6 +31,10 @@ const LAST: SessionId = SessionId(100 + FLEET - 1);
 const RULES: &str = r#"set "OLD" default path permissions [READ_TOPIC UPDATE_TOPIC]
 add principal "fleet" hash "$argon2id$x" ["OLD"]"#;
 const NEW_ROLE: &str = r#"assign roles "fleet" ["NEW"]"#;
+/// Gives the fleet another role, and moves the permission to read to it.
+const REPLACEMENT: &str = r#"set "NEW" default path permissions [READ_TOPIC]
+set "OLD" default path permissions []
+assign roles "fleet" ["NEW"]"#;
 const REMOVAL: &str = r#"remove principal "fleet""#;
 
 /// Returns the number of pending changes after a fleet has got another role.
@@ -55,6 +63,22 @@ impl Fixture {
         let detach =
             |id| Command::DetachSession(DetachSession { session: SessionId(id), epoch: 1 });
         self.send_all(SessionId::CLUSTER, (100..100 + count).map(detach));
+    }
+
+    /// Subscribes the last session to the topic `a`, with a queue.
+    fn subscribe_last(&mut self, is_shared: bool) {
+        let options = SubscriptionOptions { is_queued: true, is_shared, of_front: 0 };
+        let subscribe = Subscribe {
+            name: "g".to_owned(),
+            wanted: Some((">a".to_owned(), options)),
+            keeps_ended: false,
+            unprefixed_max: None,
+            limits: None,
+        };
+        let role_version = self.machine.authority(self.machine.session(LAST).unwrap());
+        let origin = Origin { role_version, ..self.origin(LAST) };
+        let (answered, _) = self.propose(origin, Command::Subscribe(subscribe).encode());
+        assert_eq!(answered.outcome, Outcome::Done);
     }
 
     fn pending(&self) -> usize {
@@ -182,6 +206,57 @@ fn messages_for_a_disconnected_session_follow_the_new_roles_at_once() {
     let receiving = sessions.receiving_profile(sessions.get(LAST).unwrap()).unwrap();
     assert_eq!(fixture.roles_of(LAST), ["OLD"]);
     assert_eq!(receiving.roles[..], ["NEW"]);
+}
+
+#[test]
+fn a_disconnected_session_has_the_tree_of_its_new_roles_at_once() {
+    for (mapped_role, sees_topic) in [("OLD", true), ("NEW", false)] {
+        let mut fixture = Fixture::of_fleet();
+        let (admin, topic) =
+            (SessionId(3), fixture.machine.topic_at(&path("a")).unwrap().info().id);
+        fixture.log_in(admin, "admin", &["ADMINISTRATOR"]);
+        fixture.subscribe_last(true);
+        let rows = vec![(format!("hasRoles '{mapped_role}'"), path("elsewhere"))];
+        fixture
+            .must(admin, Command::PutBranchMapping(PutBranchMapping { branch: path("a"), rows }));
+        fixture.detach_fleet(FLEET);
+        fixture.run_script(REPLACEMENT);
+        let (_, effects) = fixture.send(admin, update(topic, "x"));
+        let [Effect::Value { dealt, .. }] = &effects[..] else { panic!("{effects:?}") };
+        assert_eq!(dealt.as_ref().is_some_and(|it| !it.is_empty()), sees_topic);
+        let machine = &fixture.machine;
+        let tree =
+            machine.configuration().tree_of(machine.session(LAST).unwrap(), machine.sessions());
+        assert_eq!(tree.is_none(), sees_topic);
+        assert_eq!(fixture.roles_of(LAST), ["OLD"]);
+    }
+}
+
+#[test]
+fn removal_policies_judge_sessions_by_their_new_roles_at_once() {
+    let mut fixture = Fixture::of_fleet();
+    fixture.subscribe_last(false);
+    fixture.run_script(REPLACEMENT);
+    assert_eq!(fixture.roles_of(LAST), ["OLD"]);
+    let text = r#"when subscriptions < 1 for 1s or no session has 'hasRoles "OLD"' for 1s"#;
+    let (policy, machine) = (RemovalPolicy::parse(text).unwrap(), &fixture.machine);
+    let facts = Facts {
+        sessions: machine.sessions(),
+        members: machine.configuration().members(),
+        wall_time_ms: 0,
+        readers: Some(machine.configuration().security()),
+    };
+    let topic = machine.topic_at(&path("a")).unwrap();
+    let record = RemovalRecord {
+        added_ms: 0,
+        version: topic.version(),
+        since_ms: Vec::new(),
+        sessions: imbl::OrdSet::new(),
+        about_updates: None,
+        author: None,
+    };
+    let visits = &mut Visits::within(machine.command_work());
+    assert_eq!(hold(&policy, topic, &record, facts, visits), [false, true]);
 }
 
 #[test]

@@ -227,6 +227,11 @@ impl Registry {
         if trees.is_empty() {
             return None;
         }
+        let find = || view.configuration().tree_of(session, view.sessions());
+        // A disconnected session may still have an entry, and sees topics by roles that its profile does not have yet.
+        if session.detached_at_ms().is_some() {
+            return find();
+        }
         let version = (trees.version(), view.configuration().security().version());
         let known = self.lock().get(&session.id()).and_then(|entry| entry.tree.clone());
         if let Some(known) = known
@@ -235,7 +240,7 @@ impl Registry {
         {
             return known.tree;
         }
-        let tree = view.configuration().tree_of(session);
+        let tree = find();
         if let Some(entry) = self.lock().get_mut(&session.id()) {
             let profile = Arc::clone(profile);
             entry.tree = Some(KnownTree { version, profile, tree: tree.clone() });

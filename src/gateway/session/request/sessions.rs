@@ -98,8 +98,9 @@ fn list(
         }
         let Some(session) = rest.next() else { break };
         last = Some(session.id());
+        let Some(profile) = view.sessions().upcoming_profile(session) else { continue };
         let node = names.of_node(session.host());
-        let seen = FilteredSession { session: session.id(), profile: session.profile(), node };
+        let seen = FilteredSession { session: session.id(), profile: &profile, node };
         if filter.is_some_and(|filter| !filter.matches(&seen))
             || text.is_some_and(|text| !text.matches(session))
         {
@@ -363,8 +364,9 @@ fn change_of(changed: &ChangedSession, names: &NodeNames) -> SessionChanged {
 mod tests {
     use super::*;
     use quorate_domain::command::entry::{Payload, Proposal};
-    use quorate_domain::command::{Command, OpenSession};
+    use quorate_domain::command::{ChangeSecurity, Command, DetachSession, OpenSession};
     use quorate_domain::id::Origin;
+    use quorate_domain::node::feature_level::FeatureLevel;
 
     fn open(id: u64, properties: BTreeMap<String, String>) -> Proposal {
         let command = Command::OpenSession(OpenSession {
@@ -410,6 +412,63 @@ mod tests {
             seen += events.len();
         }
         assert_eq!((listed, seen), (20, 20));
+    }
+
+    fn apply(view: &mut Machine, commands: impl IntoIterator<Item = Command>) {
+        let propose = |it: Command| Proposal { origin: Origin::default(), command: it.encode() };
+        let proposals = commands.into_iter().map(propose).collect();
+        let applied = view.apply(view.applied() + 1, &Payload { proposals, ..Payload::default() });
+        assert!(applied.outcomes.iter().all(|it| !it.outcome.is_rejected()));
+    }
+
+    fn run_script(view: &mut Machine, script: &str) {
+        let change = ChangeSecurity {
+            id: 0,
+            expected: view.configuration().security().version(),
+            replaces: false,
+            principal: "admin".to_owned(),
+            address: String::new(),
+            script: script.to_owned(),
+            asked_by: None,
+        };
+        apply(view, [Command::ChangeSecurity(change)]);
+    }
+
+    #[test]
+    fn a_filter_finds_sessions_by_changes_of_the_rules_that_have_not_reached_them() {
+        const FLEET: u64 = 6_000;
+        let mut view = Machine::at_level(FeatureLevel::NEWEST);
+        run_script(&mut view, r#"add principal "fleet" hash "$argon2id$x" ["OLD"]"#);
+        let seen = view.applied();
+        let visit = |id| {
+            let (session, roles) = (SessionId(id), vec!["OLD".to_owned()]);
+            let open = OpenSession {
+                principal: "fleet".to_owned(),
+                roles,
+                reconnect_timeout_ms: 60_000,
+                seen,
+                ..OpenSession::plain(session, NodeId(1), 1)
+            };
+            [
+                Command::OpenSession(open),
+                Command::DetachSession(DetachSession { session, epoch: 1 }),
+            ]
+        };
+        (1..=FLEET).for_each(|id| apply(&mut view, visit(id)));
+        let finds_last = |view: &Machine, text| {
+            assert_eq!(view.session(SessionId(FLEET)).unwrap().roles(), ["OLD"]);
+            let (after, filter) = (Some(SessionId(FLEET - 1)), SessionFilter::parse(text).unwrap());
+            let Answer::Sessions { sessions, .. } = list(view, after, Some(&filter), None, false)
+            else {
+                panic!()
+            };
+            !sessions.is_empty()
+        };
+        let filters = ["hasRoles 'OLD'", "hasRoles 'NEW'", "all"];
+        run_script(&mut view, r#"assign roles "fleet" ["NEW"]"#);
+        assert_eq!(filters.map(|it| finds_last(&view, it)), [false, true, true]);
+        run_script(&mut view, r#"remove principal "fleet""#);
+        assert_eq!(filters.map(|it| finds_last(&view, it)), [false; 3]);
     }
 
     #[test]

@@ -136,7 +136,8 @@ impl World {
 
     fn interest(&self) -> Arc<Interest> {
         let session = self.machine.session(SESSION).unwrap();
-        Arc::new(Interest::of(session).in_tree(self.machine.configuration().tree_of(session)))
+        let tree = self.machine.configuration().tree_of(session, self.machine.sessions());
+        Arc::new(Interest::of(session).in_tree(tree))
     }
 
     fn by_others(&self) -> u32 {
@@ -303,7 +304,7 @@ impl World {
 
     fn check(&self) {
         let session = self.machine.session(SESSION).unwrap();
-        let tree = self.machine.configuration().tree_of(session);
+        let tree = self.machine.configuration().tree_of(session, self.machine.sessions());
         let mut known = BTreeMap::new();
         for at in places() {
             let topic = tree.as_ref().map_or_else(|| Some(at.clone()), |tree| tree.topic_path(&at));

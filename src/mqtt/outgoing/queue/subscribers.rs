@@ -111,7 +111,7 @@ impl Subscribers {
         else {
             return;
         };
-        let tree = self.configuration.tree_of(session);
+        let tree = self.configuration.tree_of(session, &self.sessions);
         for (name, subscription) in messaging.subscriptions() {
             let name = given_name(name);
             let is_shared = names::is_shared(name);

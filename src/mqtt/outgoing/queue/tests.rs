@@ -3,11 +3,14 @@
 use bytes::Bytes;
 
 use super::subscribers::Subscribers;
-use super::waiter::{Surroundings, Taken};
+use super::waiter::{Surroundings, Taken, record_in};
 use super::waiters::{Offer, Waiters, room_of};
 use crate::names;
 use quorate_domain::command::entry::{Payload, Proposal};
-use quorate_domain::command::{CloseSession, Command, OpenSession, RecordReceipts, Subscribe};
+use quorate_domain::command::{
+    ChangeSecurity, CloseSession, Command, DetachSession, FollowRules, OpenSession,
+    PutBranchMapping, RecordReceipts, Subscribe,
+};
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{Index, NodeId, Origin, Position, SessionId};
 use quorate_domain::limits::ClientClass;
@@ -74,7 +77,7 @@ impl Fleet {
         let origin = self.0.session(SessionId(device)).map_or_else(Origin::default, |it| Origin {
             session: it.id(),
             epoch: it.epoch(),
-            role_version: it.role_version(),
+            role_version: self.0.authority(it),
             request: it.answered().last() + 1,
             answered_below: 0,
         });
@@ -94,6 +97,30 @@ impl Fleet {
             limits: None,
         };
         self.apply(device, Command::Subscribe(subscribe));
+    }
+
+    fn run_script(&mut self, script: &str) {
+        let change = ChangeSecurity {
+            id: 0,
+            expected: self.0.configuration().security().version(),
+            replaces: false,
+            principal: "admin".to_owned(),
+            address: String::new(),
+            script: script.to_owned(),
+            asked_by: None,
+        };
+        self.apply(0, Command::ChangeSecurity(change));
+    }
+
+    fn log_in(&mut self, device: u64, principal: &str, role: &str) {
+        let open = OpenSession {
+            principal: principal.to_owned(),
+            roles: vec![role.to_owned()],
+            reconnect_timeout_ms: 60_000,
+            seen: self.0.applied(),
+            ..OpenSession::plain(SessionId(device), NodeId(1), 1)
+        };
+        self.apply(0, Command::OpenSession(open));
     }
 
     fn acknowledge(&mut self, device: u64, entry: u64) {
@@ -186,4 +213,43 @@ fn the_index_visits_only_the_sessions_that_have_changed() {
     };
     assert_eq!(found("new/x"), [SessionId(5)]);
     assert_eq!((found("s/900"), found("s/901")), (vec![], vec![SessionId(901)]));
+}
+
+#[test]
+fn a_sleeping_device_has_the_tree_of_its_new_role_before_and_after_its_turn() {
+    const LAST: u64 = 4_000;
+    let mut fleet = Fleet(Machine::at_level(FeatureLevel::NEWEST));
+    fleet.run_script(r#"add principal "fleet" hash "$argon2id$x" ["CLIENT"]"#);
+    fleet.log_in(LAST + 1, "admin", "ADMINISTRATOR");
+    let path = |text: &str| TopicPath::parse(text).unwrap();
+    let rows = vec![("hasRoles 'NEW'".to_owned(), path("new")), ("all".to_owned(), path("old"))];
+    fleet
+        .apply(LAST + 1, Command::PutBranchMapping(PutBranchMapping { branch: path("cmd"), rows }));
+    for device in 1..=LAST {
+        fleet.log_in(device, "fleet", "CLIENT");
+        if device == LAST {
+            fleet.subscribe(device, "cmd/a");
+        }
+        fleet.apply(
+            0,
+            Command::DetachSession(DetachSession { session: SessionId(device), epoch: 1 }),
+        );
+    }
+    let found = |index: &Subscribers| {
+        ["old/a", "new/a"].map(|at| !index.matching(&message(FIRST, at, &[])).is_empty())
+    };
+    let index = Subscribers::updated(None, &fleet.0);
+    assert_eq!(found(&index), [true, false]);
+
+    fleet.run_script(r#"assign roles "fleet" ["CLIENT" "NEW"]"#);
+    let earlier = fleet.0.session(SessionId(LAST)).unwrap().clone();
+    assert_eq!(earlier.roles(), ["CLIENT"]);
+    let index = Subscribers::updated(Some(index), &fleet.0);
+    assert_eq!(found(&index), [false, true]);
+
+    while fleet.0.sessions().pending_changes() > 0 {
+        fleet.apply(0, Command::FollowRules(FollowRules::default()));
+    }
+    assert_eq!(found(&Subscribers::updated(Some(index), &fleet.0)), [false, true]);
+    assert_eq!(record_in(&fleet.0, &earlier).roles(), ["CLIENT", "NEW"]);
 }

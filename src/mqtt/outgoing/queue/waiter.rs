@@ -7,6 +7,7 @@ use crate::names;
 use crate::outgoing::subscriptions::restored;
 use quorate_domain::id::{Position, SessionId};
 use quorate_domain::limits::ClientClass;
+use quorate_domain::machine::Machine;
 use quorate_domain::session::messaging::queue::QueuedMessage;
 use quorate_domain::session::messaging::receipts::Receipts;
 use quorate_domain::session::record::Session;
@@ -28,11 +29,15 @@ pub(super) trait Surroundings: std::fmt::Debug + Sync {
 
 impl Surroundings for GatewayContext {
     fn access_of(&self, session: &Session) -> Interest {
-        self.interest_of(&self.replication.shared_view(), session)
+        let view = self.replication.shared_view();
+        self.interest_of(&view, record_in(&view, session))
     }
 
     fn class_of(&self, principal: &str, session: Option<&Session>) -> ClientClass {
-        self.entitlement(principal, session.map(Session::roles).unwrap_or_default()).class
+        let view = self.replication.shared_view();
+        let profile =
+            session.and_then(|it| view.sessions().receiving_profile(record_in(&view, it)));
+        self.entitlement(principal, profile.as_deref().map_or(&[][..], |it| &it.roles[..])).class
     }
 
     fn is_present(&self, message: &QueuedMessage) -> bool {
@@ -48,6 +53,12 @@ impl Surroundings for GatewayContext {
         let settings = &self.limits.mqtt;
         Taken { messages: settings.queued_messages_max.into(), bytes: settings.queued_bytes_max }
     }
+}
+
+/// The record of a session in a state that is newer than the round's. That state no longer knows the changes of the rules that
+/// have reached the session meanwhile, so it would judge the earlier record by its former roles.
+pub(super) fn record_in<'a>(view: &'a Machine, earlier: &'a Session) -> &'a Session {
+    view.session(earlier.id()).unwrap_or(earlier)
 }
 
 #[derive(Debug, Clone, Copy, Default)]

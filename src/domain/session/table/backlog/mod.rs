@@ -22,6 +22,8 @@ use crate::session::record::{Host, Session};
 
 /// Changes that can be pending at the same time.
 pub(crate) const PENDING_CHANGES_MAX: usize = 1_000;
+/// Work of deciding what one pending change does to a session.
+pub(crate) const DECISION_WORK: usize = 200;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Backlog {
@@ -83,6 +85,11 @@ impl Change {
     fn item(&self) -> u64 {
         item(ItemKind::Backlog, [digest(&self.encoded())])
     }
+}
+
+fn profile_with(session: &Session, roles: Option<Vec<String>>) -> Cow<'_, Profile> {
+    let profile: &Profile = session.profile();
+    roles.map_or(Cow::Borrowed(profile), |roles| Cow::Owned(profile.with_roles(roles.into())))
 }
 
 fn mark_item(id: SessionId, followed: Index) -> u64 {
@@ -155,17 +162,42 @@ impl SessionTable {
         changes.iter().all(|it| it.at > index.0 || it.at <= progress.reached)
     }
 
+    /// The profile of a session after the pending changes, or `None` if they end it. Session filters are compared with it.
+    ///
+    /// The session must be from this table, because a later one no longer knows the changes that have reached it.
+    #[must_use]
+    pub fn upcoming_profile<'a>(&self, session: &'a Session) -> Option<Cow<'a, Profile>> {
+        let Fate { roles, ending, .. } = self.fate_of(session);
+        ending.is_none().then(|| profile_with(session, roles))
+    }
+
     /// The profile that decides which messages are for a session. A disconnected session follows the pending changes before it
-    /// receives anything, so this is its profile after them, or `None` if they end it.
+    /// receives anything, so it has its [upcoming profile](Self::upcoming_profile).
     #[must_use]
     pub fn receiving_profile<'a>(&self, session: &'a Session) -> Option<Cow<'a, Profile>> {
-        let profile: &Profile = session.profile();
-        if self.pending_changes() == 0 || session.detached_at_ms().is_none() {
-            return Some(Cow::Borrowed(profile));
+        match self.is_anticipated(session) {
+            true => self.upcoming_profile(session),
+            false => Some(profile_with(session, None)),
         }
-        let Fate { roles, ending, .. } = self.fate_of(session);
-        let changed = |roles: Vec<String>| Cow::Owned(profile.with_roles(roles.into()));
-        ending.is_none().then(|| roles.map_or(Cow::Borrowed(profile), changed))
+    }
+
+    /// The receiving profile, even if the session is about to end. A revocation makes no new version of the rules, so it must not
+    /// change the tree of a session.
+    pub(crate) fn profile_for_tree<'a>(&self, session: &'a Session) -> Cow<'a, Profile> {
+        let fate = self.is_anticipated(session).then(|| self.fate_of(session));
+        profile_with(session, fate.and_then(|it| it.roles))
+    }
+
+    fn is_anticipated(&self, session: &Session) -> bool {
+        self.pending_changes() > 0 && session.detached_at_ms().is_some()
+    }
+
+    /// The work of finding the upcoming profile of a session.
+    pub(crate) fn upcoming_work(&self, session: &Session) -> usize {
+        match self.pending_changes() {
+            0 => 0,
+            changes => changes * DECISION_WORK + session.profile().bytes(),
+        }
     }
 
     /// Whether a principal with the prefix of this issuer, authority or backend has a session.

@@ -35,7 +35,7 @@ fn put(fixture: &mut Fixture, branch: &str, rows: &[(&str, &str)]) -> Outcome {
 fn seen(fixture: &Fixture, at: &str) -> (String, u32) {
     let machine = &fixture.machine;
     let session = machine.session(ONE).unwrap();
-    let tree = machine.configuration().tree_of(session);
+    let tree = machine.configuration().tree_of(session, machine.sessions());
     let topic = tree.map_or_else(|| Some(path(at)), |tree| tree.topic_path(&path(at)));
     (topic.unwrap().to_string(), machine.changes_by_others(session))
 }
