@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_storage::Disk;
+use quorate_storage::MemberLoss;
 use quorate_storage::disk::RealDisk;
 use rustix::fs::{CWD, Dir, FileType, Gid, Mode, OFlags, Uid};
 
@@ -50,15 +51,15 @@ pub async fn clear_doubts(dir: &Path, dry_run: bool) -> Result<bool, NodeError> 
     Ok(cleared?)
 }
 
-/// Lets a stopped member of a cluster vote although the end of its log is damaged. Returns the first entry that may be
-/// lost, or `None` if the end is in no doubt. With `dry_run` nothing is written.
+/// Lets a stopped member of a cluster vote although the end of its log is damaged. Returns what is lost, or `None` if the
+/// log is not damaged. With `dry_run` nothing is written.
 ///
 /// # Errors
 /// As [`accept_loss`].
 pub(crate) async fn accept_damaged_end(
     dir: &Path,
     dry_run: bool,
-) -> Result<Option<u64>, NodeError> {
+) -> Result<Option<MemberLoss>, NodeError> {
     let directory = LockedDirectory::take(dir, Clock::system()).await?;
     let accepted = replication::accept_damaged_end(&disk(), dir, dry_run);
     directory.leave();

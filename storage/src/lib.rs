@@ -74,7 +74,9 @@ pub use log::options::LogOptions;
 pub use log::rotation::{Preparation, SegmentPreallocator};
 pub use record::{Position, Record, RecordKind};
 pub use recovery::diagnose::{Diagnosis, RepairPlan, Unrepairable, survey};
-pub use recovery::loss::{Loss, LossError, LostPart, SnapshotEnd, accept_damaged_end, accept_loss};
+pub use recovery::loss::{
+    Loss, LossError, LostPart, MemberLoss, SnapshotEnd, accept_damaged_end, accept_loss,
+};
 pub use recovery::online_repair::OnlineRepairError;
 pub use recovery::repair::{RepairEntries, RepairError, Repaired, begin_after, repair};
 pub use recovery::salvage::salvage;

@@ -27,6 +27,7 @@ use crate::directory::marker::LINEAGE_OVER;
 use crate::entry_beyond;
 use crate::error::StartError;
 use crate::log_state::replay::offline::{OfflineError, OfflineReplica};
+use crate::repair::doubts::is_intact;
 use quorate_domain::id::{ClusterId, Lineage};
 use quorate_domain::machine::Machine;
 use quorate_runtime::clock::Clock;
@@ -166,6 +167,9 @@ fn carry_out(
         return Err(not_a_member());
     };
     let [founder] = &roster.members[..] else {
+        if is_intact(disk, dir, &roster) {
+            return Ok(None);
+        }
         let members = roster.members.len();
         return Err(AcceptLossError::HasPeers { dir: dir.to_owned(), members });
     };

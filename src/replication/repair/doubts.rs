@@ -8,7 +8,10 @@ use std::sync::Arc;
 
 use quorate_storage::identity::IdentityFile;
 use quorate_storage::inspect::{OverlayDisk, stored_commit_index};
-use quorate_storage::{Disk, Log, LogError, LogOptions, OpenError, Step, Tail, layout};
+use quorate_storage::snapshot::{Catalogue, Owner};
+use quorate_storage::{
+    Disk, Log, LogError, LogOptions, MemberLoss, OpenError, SnapshotEnd, Step, Tail, layout,
+};
 
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::Roster;
@@ -30,9 +33,8 @@ pub fn clear_doubts(
     Ok(after_trial(disk, dry_run, |disk| clear(disk, dir))?.is_some())
 }
 
-/// Lets one of several voters vote although the end of its log is damaged, once a quorum needs it. Returns the first entry
-/// that may be lost, or `None` if the end is in no doubt. With `dry_run` nothing is written. The caller holds the directory's
-/// lock.
+/// Lets one of several voters vote although the end of its log is damaged, once a quorum needs it. Returns what is lost,
+/// or `None` if the log is not damaged. With `dry_run` nothing is written. The caller holds the directory's lock.
 ///
 /// # Errors
 /// [`AcceptLossError::Directory`], [`AcceptLossError::Loss`].
@@ -40,12 +42,38 @@ pub fn accept_damaged_end(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     dry_run: bool,
-) -> Result<Option<u64>, AcceptLossError> {
+) -> Result<Option<MemberLoss>, AcceptLossError> {
     after_trial(disk, dry_run, |disk| {
         let roster = roster_of_voter(disk, dir)?.filter(|roster| roster.voters().count() > 1);
         let Some(roster) = roster else { return Ok(None) };
         let options = log_options(disk, dir, &roster);
-        Ok(quorate_storage::accept_damaged_end(disk, &layout::log_dir(dir), &options)?)
+        let snapshot = newest_snapshot(disk, dir, &roster)?;
+        Ok(quorate_storage::accept_damaged_end(disk, &layout::log_dir(dir), &options, snapshot)?)
+    })
+}
+
+/// The end of a member's newest intact snapshot.
+fn newest_snapshot(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    roster: &Roster,
+) -> Result<Option<SnapshotEnd>, StartError> {
+    let owner = Owner { cluster_id: roster.cluster.0, lineage: roster.lineage.0 };
+    let (catalogue, _) = Catalogue::open(Arc::clone(disk), &layout::snapshot_dir(dir), Some(owner))
+        .map_err(StartError::Snapshots)?;
+    let (reader, _) = catalogue.newest_verified().map_err(StartError::Snapshots)?;
+    Ok(reader.map(|reader| {
+        let head = reader.head();
+        SnapshotEnd { index: head.index, term: head.term, chain: head.chain }
+    }))
+}
+
+/// Whether a member's log opens with its entries, and without any doubt. Changes nothing.
+pub(super) fn is_intact(disk: &Arc<dyn Disk>, dir: &Path, roster: &Roster) -> bool {
+    let dry: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
+    let opened = Log::open(dry, &layout::log_dir(dir), log_options(disk, dir, roster));
+    opened.is_ok_and(|(log, _, report)| {
+        log.next_index() > 0 && report.hard_state_proven && report.tail == Tail::Proven
     })
 }
 

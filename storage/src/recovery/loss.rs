@@ -60,6 +60,15 @@ pub struct Loss {
     pub quarantined: Vec<PathBuf>,
 }
 
+/// What a member of a cluster loses with the damage to its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberLoss {
+    /// Only marks were damaged, or entries whose effect is in a snapshot. The end of the log is in no doubt.
+    Nothing,
+    /// The entries from this one on may be lost.
+    From(u64),
+}
+
 /// Why the loss could not be accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LossError {
@@ -101,6 +110,16 @@ pub fn accept_loss(
     options: &LogOptions,
     snapshot: Option<SnapshotEnd>,
 ) -> Result<Loss, LossError> {
+    remove_holes(disk, dir, options, snapshot, false)
+}
+
+fn remove_holes(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    options: &LogOptions,
+    snapshot: Option<SnapshotEnd>,
+    has_peers: bool,
+) -> Result<Loss, LossError> {
     let mut loss = Loss { parts: Vec::new(), kept: 0..0, quarantined: Vec::new() };
     for _ in 0..HOLES_MAX {
         let recovery = LossRecovery {
@@ -109,6 +128,7 @@ pub fn accept_loss(
             dir,
             options,
             snapshot,
+            has_peers,
         };
         match survey(Arc::clone(disk), dir, options)? {
             Diagnosis::Sound => {
@@ -126,8 +146,8 @@ pub fn accept_loss(
     Err(LossError::TooManyHoles)
 }
 
-/// Records that an operator accepts the loss of the log's damaged end, and returns the first entry that may be lost. `None`
-/// if nothing is damaged. A log with a hole is cut off there.
+/// Removes the holes of a member's log as [`accept_loss`] does, and records that an operator accepts the loss of its end, if
+/// that is in doubt. Returns `None` if nothing is damaged.
 ///
 /// The doubt remains until it is cleared, so that the node still tells its peers that it may lack what it has acknowledged.
 ///
@@ -137,26 +157,18 @@ pub fn accept_damaged_end(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     options: &LogOptions,
-) -> Result<Option<u64>, LossError> {
-    let accept = |found: Option<Cut>| -> Result<Option<u64>, LossError> {
-        let mut manifest = ManifestFile::open(&Folder::open(Arc::clone(disk), dir)?)?;
-        let Some(current) = manifest.current() else { return Ok(None) };
-        let first = current.cut.into_iter().chain(found).min_by_key(|cut| cut.from_index);
-        let cut = first.map(|cut| Cut { is_accepted: true, ..cut });
-        manifest.save(Manifest { cut, ..current })?;
-        Ok(cut.map(|cut| cut.from_index))
-    };
-    match survey(Arc::clone(disk), dir, options)? {
-        Diagnosis::Sound => drop(Log::open(Arc::clone(disk), dir, options.clone())?),
-        Diagnosis::Repairable(RepairPlan { hole, .. })
-        | Diagnosis::Unrepairable(Unrepairable { hole, .. }) => {
-            // Recorded before the evidence is moved away.
-            let Hole { segment, offset, index: from_index, .. } = hole;
-            accept(Some(Cut { from_index, segment, offset, is_accepted: true }))?;
-            accept_loss(disk, dir, options, None)?;
-        }
+    snapshot: Option<SnapshotEnd>,
+) -> Result<Option<MemberLoss>, LossError> {
+    let loss = remove_holes(disk, dir, options, snapshot, true)?;
+    let mut manifest = ManifestFile::open(&Folder::open(Arc::clone(disk), dir)?)?;
+    if let Some(current) = manifest.current()
+        && let Some(cut) = current.cut
+    {
+        manifest.save(Manifest { cut: Some(Cut { is_accepted: true, ..cut }), ..current })?;
+        return Ok(Some(MemberLoss::From(cut.from_index)));
     }
-    accept(None)
+    let had_hole = !loss.parts.is_empty() || !loss.quarantined.is_empty();
+    Ok(had_hole.then_some(MemberLoss::Nothing))
 }
 
 struct LossRecovery<'a> {
@@ -165,11 +177,34 @@ struct LossRecovery<'a> {
     dir: &'a Path,
     options: &'a LogOptions,
     snapshot: Option<SnapshotEnd>,
+    /// Other members rely on what this log has acknowledged, so the loss of its end is recorded.
+    has_peers: bool,
 }
 
 impl LossRecovery<'_> {
+    /// Records that the log may lack the entries from `index` on, except for those in the snapshot. It is called before the
+    /// evidence is moved away.
+    fn record_cut(&self, hole: &Hole, index: u64) -> Result<(), LossError> {
+        if !self.has_peers {
+            return Ok(());
+        }
+        let mut manifest = ManifestFile::open(&self.folder)?;
+        let from_index = index.max(self.snapshot.map_or(0, |snapshot| snapshot.index + 1));
+        if let Some(current) = manifest.current()
+            && current.cut.is_none_or(|earlier| from_index < earlier.from_index)
+        {
+            let (segment, offset) = (hole.segment, hole.offset);
+            let cut = Some(Cut { from_index, segment, offset, is_accepted: true });
+            manifest.save(Manifest { cut, ..current })?;
+        }
+        Ok(())
+    }
+
     fn apply(&self, plan: &RepairPlan, loss: &mut Loss) -> Result<(), LossError> {
         let end = plan.needed.end;
+        if plan.is_open_ended {
+            self.record_cut(&plan.hole, end)?;
+        }
         // Only marks are lost: nothing is missing.
         if let Some(chain) = plan.chain.filter(|_| plan.needed.is_empty()) {
             let replacement = RepairEntries { chain_before: chain, records: Vec::new() };
@@ -259,6 +294,7 @@ impl LossRecovery<'_> {
         next_index: u64,
         loss: &mut Loss,
     ) -> Result<(), LossError> {
+        self.record_cut(&hole, before)?;
         let manifest = ManifestFile::open(&self.folder)?;
         let purged = manifest.current().and_then(|current| current.purged);
         let first = purged.map_or(0, |bound| bound.index + 1);

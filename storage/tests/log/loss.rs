@@ -5,7 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_storage::disk::SimulatedDisk;
-use quorate_storage::{Disk, Loss, LossError, OpenError, SnapshotEnd, accept_loss};
+use quorate_storage::{
+    Disk, Loss, LossError, MemberLoss, OpenError, SnapshotEnd, Tail, accept_damaged_end,
+    accept_loss,
+};
 
 use crate::damage::{DIR, Small, last_segment, paths, small, small_log, try_open};
 use crate::options;
@@ -109,6 +112,47 @@ fn entries_in_a_snapshot_are_not_lost() {
         println!("snapshot at {index}: {whole} of {holes} holes without loss");
         assert!(index < last || whole == holes, "{whole} of {holes}");
     }
+}
+
+#[test]
+fn a_member_keeps_what_follows_a_hole_that_its_snapshot_covers() {
+    let small = small();
+    let next = try_open(&small.disk.fork()).unwrap().log.next_index();
+    let snapshot = snapshot_at(&small, 13);
+    let (mut covered, mut cut) = (0, 0);
+    each_hole(&small, |damaged, context| {
+        let disk: Arc<dyn Disk> = Arc::new(damaged.clone());
+        let accept =
+            || accept_damaged_end(&disk, Path::new(DIR), &options(), Some(snapshot)).unwrap();
+        let loss = accept();
+        let log = try_open(&damaged).unwrap();
+        assert!(
+            small.contents.ends_with(&log.contents()) || log.log.is_loss_accepted(),
+            "{context}"
+        );
+        if let Some(MemberLoss::From(from)) = loss {
+            assert!(from > snapshot.index && log.log.is_loss_accepted(), "{context}");
+            assert!(matches!(log.report.tail, Tail::Cut(_)), "{context}");
+            cut += 1;
+        } else {
+            assert_eq!(loss, Some(MemberLoss::Nothing), "{context}");
+            assert_eq!((log.log.next_index(), log.report.tail), (next, Tail::Proven), "{context}");
+            covered += usize::from(log.log.first_index() == snapshot.index + 1);
+            assert_eq!(accept(), None, "{context}");
+        }
+    });
+    assert!(covered > 0 && cut > 0, "{covered} {cut}");
+}
+
+#[test]
+fn a_member_without_its_newest_segment_doubts_the_end_of_its_log() {
+    let small = small_log(false);
+    let damaged = small.disk.fork();
+    damaged.remove(&last_segment(&damaged)).unwrap();
+    let Err(OpenError::Hole(hole)) = try_open(&damaged) else { panic!("opened") };
+    let disk: Arc<dyn Disk> = Arc::new(damaged);
+    let loss = accept_damaged_end(&disk, Path::new(DIR), &options(), None).unwrap();
+    assert_eq!(loss, Some(MemberLoss::From(hole.index)));
 }
 
 #[test]

@@ -183,7 +183,10 @@ async fn what_a_snapshot_covers_costs_history_and_no_state() {
 async fn a_member_of_a_cluster_is_not_asked_to_lose_anything() {
     let mut cluster = TestCluster::three().await;
     cluster.stop_all().await;
-    let refused = accept_loss(&disk(), &cluster.dir_of("n1"), false);
+    let dir = cluster.dir_of("n1");
+    assert!(accept_loss(&disk(), &dir, false).unwrap().is_none(), "its log is not damaged");
+    std::fs::remove_file(&segments(&dir)[0]).unwrap();
+    let refused = accept_loss(&disk(), &dir, false);
     assert!(matches!(refused, Err(AcceptLossError::HasPeers { members: 3, .. })), "{refused:?}");
     let empty = tempfile::tempdir().unwrap();
     let refused = accept_loss(&disk(), empty.path(), false);

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use quorate_storage::MemberLoss;
 use quorate_storage::inspect::{
     Finding, InspectError, Inspection, LostPart, SegmentFacts, SegmentState, inspect, real_disk,
     verify,
@@ -191,25 +192,32 @@ fn repair(arguments: &Repair) -> anyhow::Result<ExitCode> {
         }
         return Ok(ExitCode::DONE);
     }
-    if let Some(from) = runtime::block_on(accept_damaged_end(dir, *dry_run))?.map_err(failed)? {
-        let outcome = match dry_run {
-            true => "nothing was changed (--dry-run)",
-            false => "start the node: it votes without them if a quorum needs it",
+    if let Some(loss) = runtime::block_on(accept_damaged_end(dir, *dry_run))?.map_err(failed)? {
+        let (from, what, next) = match loss {
+            MemberLoss::Nothing => (
+                None,
+                "no write is lost, but history that a snapshot covers may no longer be readable on this node".to_owned(),
+                "start the node: it votes as usual",
+            ),
+            MemberLoss::From(from) => (
+                Some(from),
+                format!("any entries from {from} on are lost unless another member has them"),
+                "start the node: it votes without them if a quorum needs it",
+            ),
         };
+        let outcome = if *dry_run { "nothing was changed (--dry-run)" } else { next };
         match json {
             true => {
                 output::json(&json!({ "damaged": true, "dry_run": dry_run, "doubtful_from": from }))
             }
-            false => output::line(format!(
-                "the log is damaged; entries from {from} on are lost unless another member has them\n{outcome}"
-            )),
+            false => output::line(format!("the log is damaged; {what}\n{outcome}")),
         }
         return Ok(ExitCode::DONE);
     }
     let accepted = runtime::block_on(accept_loss(dir, *dry_run))?.map_err(failed)?;
     match (&accepted, *json) {
         (_, true) => output::json(&loss_json(accepted.as_ref(), *dry_run)),
-        (None, false) => output::line("nothing is damaged; nothing was changed"),
+        (None, false) => output::line("the log is not damaged; nothing was changed"),
         (Some(accepted), false) => output::lines(&loss_text(accepted, *dry_run)),
     }
     Ok(ExitCode::DONE)

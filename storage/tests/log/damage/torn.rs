@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_storage::disk::SimulatedDisk;
 use quorate_storage::inspect::quarantined_bytes;
 use quorate_storage::record::{DURABLE_MARK_BYTES, ENTRY_HEAD_BYTES};
-use quorate_storage::{Disk, LogOptions, OpenError, Record, Tail, accept_damaged_end};
+use quorate_storage::{Disk, LogOptions, MemberLoss, OpenError, Record, Tail, accept_damaged_end};
 
 use super::{DIR, last_segment, try_open};
 use crate::{Driven, entry, options};
@@ -191,7 +191,7 @@ fn the_bytes_of_a_torn_write_are_kept() {
 fn an_accepted_loss_holds_for_that_damage_only() {
     let accept = |disk: &SimulatedDisk| {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        accept_damaged_end(&disk, Path::new(DIR), &options()).unwrap()
+        accept_damaged_end(&disk, Path::new(DIR), &options(), None).unwrap()
     };
     let flip = |disk: &SimulatedDisk, at: usize| {
         let mut bytes = disk.bytes(&last_segment(disk)).unwrap();
@@ -206,14 +206,14 @@ fn an_accepted_loss_holds_for_that_damage_only() {
         assert_eq!(accept(&write.disk.fork()), None, "nothing is damaged");
         let disk = write.disk.fork();
         flip(&disk, 250);
-        assert_eq!(accept(&disk), Some(0), "a hole that an entry follows");
+        assert_eq!(accept(&disk), Some(MemberLoss::From(0)), "a hole that an entry follows");
         let log = try_open(&disk).unwrap();
         assert!(log.log.is_loss_accepted() && log.contents().is_empty());
 
         let disk = write.disk.fork();
         flip(&disk, write.range.end - 1);
         assert_eq!(matches!(try_open(&disk.fork()), Err(OpenError::Hole(_))), is_marked);
-        assert_eq!(accept(&disk), Some(1));
+        assert_eq!(accept(&disk), Some(MemberLoss::From(1)));
         let mut log = try_open(&disk).unwrap();
         assert!(log.log.is_loss_accepted() && is_doubted(&disk));
         assert_eq!(log.contents(), write.contents[..1]);
