@@ -75,6 +75,7 @@ use quorate_transport::Endpoint;
 pub use context::{GatewayLimits, Logs};
 pub use metrics::NodeFigures;
 pub use native::encode::NATIVE;
+pub use native::starting::refuse_clients;
 pub use session::credentials::NoEntropy;
 pub use session::local_log::session_rights;
 pub use session::request::{node_status_json, status_json, waiting_json};

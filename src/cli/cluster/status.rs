@@ -17,8 +17,8 @@ use quorate_runtime::supervisor::ExitCode;
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node that starts without a leader has no state with which it could check a login.
-const WHY_SILENT: &str = " (a node opens its client port only once it has found a leader; until then, `/ready` at its \
-    `http.listen` address and its log say what it waits for, such as missing members or `quorate log repair --accept-loss`)";
+const WHY_SILENT: &str = " (a node serves clients only once it has found a leader; until then, `/ready` at its \
+    `http.listen` address and its log say what it waits for, such as missing members or the repair of its log)";
 
 pub(super) async fn run(
     profile: &ProfileArguments,
@@ -31,8 +31,12 @@ pub(super) async fn run(
     loop {
         let waits_for = || "a node that shows the cluster's status".to_owned();
         let status = runtime::with_waiting_notes(waits_for, onlooker.cluster_status()).await;
-        let is_silent =
-            matches!(status, Err(SessionlessReadError::Connect(ConnectFailed::TimedOut { .. })));
+        let is_silent = match &status {
+            Err(SessionlessReadError::Connect(ConnectFailed::TimedOut { failures })) => {
+                failures.iter().all(|failure| failure.code().is_none())
+            }
+            _ => false,
+        };
         let hint = if is_silent { WHY_SILENT } else { "" };
         let status = status.map_err(unseen);
         let status =
@@ -207,7 +211,7 @@ fn wrong_clock(node: &Value) -> Option<String> {
     let (name, offset_ms) = (node.get("name")?.as_str()?, node.get("clock_offset_ms")?.as_i64()?);
     let side = if offset_ms > 0 { "ahead of" } else { "behind" };
     (offset_ms.unsigned_abs() >= CLOCK_OFFSET_MS_MAX).then(|| {
-        let offset = span(offset_ms.unsigned_abs());
+        let offset = span(offset_ms.unsigned_abs().saturating_add(500));
         format!("the clock of {name} is {offset} {side} the common time: check its time synchronization\n")
     })
 }

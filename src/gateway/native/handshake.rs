@@ -18,6 +18,7 @@ use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
 use quorate_protocol::handshake::{Hello, NodeAddress, Refused, SessionlessRead, Welcome};
 use quorate_protocol::kind::SMALL_BODY_BYTES_MAX;
 use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
+use quorate_replication::Replication;
 use quorate_transport::{CloseCode, Connection, FrameReceiver, FrameSender, ReceiveError};
 
 /// A session and its control stream.
@@ -136,7 +137,7 @@ pub(crate) async fn open(
     context.dismiss(connection.permit());
     // A client that reads nothing is not waited for.
     tokio::select! {
-        () = refuse(context, &mut stream.sender, &refusal, nodes) => {}
+        () = refuse(&context.replication, &mut stream.sender, &refusal, nodes) => {}
         () = context.shutdown.close_timeout() => {}
     }
     Err(refusal)
@@ -199,8 +200,8 @@ fn welcome(
     Ok((opened.session, opened.inbox))
 }
 
-async fn refuse(
-    context: &GatewayContext,
+pub(super) async fn refuse(
+    replication: &Replication,
     sender: &mut FrameSender,
     refusal: &OpenRefused,
     nodes: Vec<NodeAddress>,
@@ -210,8 +211,8 @@ async fn refuse(
         text: refusal.text.clone(),
         retry_ms: refusal.retry_ms,
         nodes,
-        cluster: Some(context.replication.member().cluster),
-        lineage: Some(context.replication.lineage()),
+        cluster: Some(replication.member().cluster),
+        lineage: Some(replication.lineage()),
     });
     let mut buffer = BytesMut::new();
     message.put(&mut buffer);

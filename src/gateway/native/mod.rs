@@ -7,3 +7,4 @@ pub(crate) mod event_writer;
 pub(crate) mod handshake;
 pub mod listener;
 mod sessionless_read;
+pub(crate) mod starting;

@@ -148,11 +148,25 @@ pub(super) async fn build(
     let endpoint_cell = Arc::new(OnceLock::new());
     let kept_out =
         why_clients_are_kept_out(setup.identity.clone(), Arc::clone(&endpoint_cell), clock);
+    let mut damage = waiting.damage();
     spawn_health(supervisor, &replication, health.clone(), waiting, kept_out, clock);
     if settings.cluster.on_quorum_loss == OnQuorumLoss::Shutdown {
         spawn_quorum_duty(supervisor, &replication);
     }
-    let generated_password = await_conditions(settings.client.start_when, &replication).await;
+    // If a damaged log prevents an election, the client port opens early, so that `cluster status` can name the remedy.
+    let refusing = Box::pin(async {
+        if damage.wait_for(Option::is_some).await.is_ok() {
+            let endpoint =
+                listen_for_clients(&settings, &setup, &replication, &endpoint_cell, &workers)?;
+            gateway::refuse_clients(&endpoint, &replication, &damage).await;
+        }
+        Ok::<(), NodeError>(())
+    });
+    let generated_password = tokio::select! {
+        biased;
+        password = await_conditions(settings.client.start_when, &replication) => password,
+        Err(error) = refusing => return Err(error),
+    };
     let Ports { endpoint, web_listener, mqtt_listeners, listen_addresses, web_address } =
         Ports::open(&settings, &setup, http, &replication, &endpoint_cell, &workers).await?;
     let addresses = spawn_addresses(supervisor, &replication, client_addresses);
@@ -261,19 +275,8 @@ impl Ports {
         endpoint_cell: &OnceLock<Endpoint>,
         workers: &Supervisor,
     ) -> Result<Self, NodeError> {
-        let of_clients = settings.client.certificates.then_some(&setup.authority);
-        let tls = ServerTls::for_clients(&setup.identity, of_clients)?;
-        let limits = part_settings::client_endpoint(settings);
-        let reset_key = ResetKey::from_bytes(replication.client_reset_key());
-        let endpoint = Endpoint::listen_on(
-            &workers.runtimes(),
-            settings.client.listen,
-            &tls,
-            &reset_key,
-            limits,
-        )?;
+        let endpoint = listen_for_clients(settings, setup, replication, endpoint_cell, workers)?;
         let client = endpoint.local_address();
-        let _first = endpoint_cell.set(endpoint.clone());
         let web_listener = match http {
             Some(_) => listen_for_browsers(settings, &setup.web).await?,
             None => None,
@@ -294,6 +297,26 @@ impl Ports {
         let mqtt_listeners = listen_for_mqtt(settings, &setup.web).await?;
         Ok(Self { endpoint, web_listener, mqtt_listeners, listen_addresses, web_address })
     }
+}
+
+/// Opens the client port, unless `endpoint_cell` has it already.
+fn listen_for_clients(
+    settings: &NodeSettings,
+    setup: &Setup,
+    replication: &Replication,
+    endpoint_cell: &OnceLock<Endpoint>,
+    workers: &Supervisor,
+) -> Result<Endpoint, NodeError> {
+    if let Some(endpoint) = endpoint_cell.get() {
+        return Ok(endpoint.clone());
+    }
+    let of_clients = settings.client.certificates.then_some(&setup.authority);
+    let tls = ServerTls::for_clients(&setup.identity, of_clients)?;
+    let limits = part_settings::client_endpoint(settings);
+    let reset_key = ResetKey::from_bytes(replication.client_reset_key());
+    let endpoint =
+        Endpoint::listen_on(&workers.runtimes(), settings.client.listen, &tls, &reset_key, limits)?;
+    Ok(endpoint_cell.get_or_init(|| endpoint).clone())
 }
 
 fn announce(replication: &Replication, addresses: &ListenAddresses, web: Option<&WebAddress>) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use quorate_runtime::clock::Clock;
@@ -16,6 +17,7 @@ const LOGGED_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default)]
 pub struct Waiting {
     wait: Arc<Mutex<Option<Wait>>>,
+    damage: watch::Sender<Option<String>>,
 }
 
 #[derive(Debug)]
@@ -32,6 +34,18 @@ impl Waiting {
     pub fn now(&self, clock: Clock) -> Option<(String, u64)> {
         let wait = self.wait.lock();
         wait.as_ref().map(|wait| (wait.reason.clone(), clock.since(wait.since).as_secs()))
+    }
+
+    /// Whose damaged logs prevent an election, and the remedy. The text has no addresses, so any client may see it.
+    #[must_use]
+    pub fn damage(&self) -> watch::Receiver<Option<String>> {
+        self.damage.subscribe()
+    }
+
+    pub(crate) fn set_damage(&self, advice: Option<String>) {
+        if *self.damage.borrow() != advice {
+            self.damage.send_replace(advice);
+        }
     }
 
     /// Records what is being waited for, or that nothing is. Each reason is logged once, at most

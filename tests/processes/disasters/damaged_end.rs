@@ -95,8 +95,14 @@ fn flip_and_follow_the_advice(is_marked: bool) {
         let http = listener.rsplit_once("local=").unwrap().1;
         eventually(&cluster, "the remedy in /ready", || page_at(http, "/ready").contains(REMEDY));
     }
-    let (is_quorate, status) = run(&cluster, &["cluster", "status"]);
-    assert!(!is_quorate && status.contains("`/ready`"), "{status}");
+    eventually(&cluster, "the cause and the remedy in the status", || {
+        let (is_quorate, status) = run(&cluster, &["cluster", "status"]);
+        assert!(!is_quorate, "{status}");
+        status.contains("the log of n2 is damaged") && status.contains(REMEDY)
+    });
+    let n3 = cluster.dir.join("n3");
+    let (is_done, said) = run(&cluster, &["log", "repair", "--accept-loss", n3.to_str().unwrap()]);
+    assert!(is_done && said.contains("the log is not damaged"), "{said}");
     cluster.kill("n2");
     let n2 = cluster.dir.join("n2");
     let repair = |option| run(&cluster, &["log", "repair", option, n2.to_str().unwrap()]);

@@ -108,6 +108,9 @@ impl NodeStateWatch {
     /// The connected voters with a damaged log, this node included, if voters are away and only these would complete a
     /// quorum.
     fn damaged_voters_in_the_way(&self) -> Vec<NodeId> {
+        if self.core.leader().is_some() {
+            return Vec::new();
+        }
         let (peers, own) = (&self.core.peers, self.core.member.id);
         let (roster, connected) = (peers.roster(), peers.connected_voters());
         let is_here = |id: &NodeId| *id == own || connected.contains(id);
@@ -122,7 +125,7 @@ impl NodeStateWatch {
         let (voters, quorum) = (self.voters(), self.voters() / 2 + 1);
         let are_needed =
             (quorum..voters).contains(&here.len()) && here.len() - damaged.len() < quorum;
-        if are_needed && self.core.leader().is_none() { damaged } else { Vec::new() }
+        if are_needed { damaged } else { Vec::new() }
     }
 
     /// Members known to have a cut tail, this node included.

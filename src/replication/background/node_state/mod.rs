@@ -153,6 +153,7 @@ impl NodeStateWatch {
                         _ => self.waits_for(&mut advance),
                     };
                     self.waiting.set(self.clock, waits_for);
+                    self.waiting.set_damage(self.damage_obstacle());
                     self.elect_if_leaderless(diverged, &mut leaderless);
                     self.transfer_leadership_if_unfit(&mut handed_over);
                     let waited = self.clock.since(started) >= WRONG_CLUSTER_PATIENCE;
