@@ -137,6 +137,20 @@ impl Rights {
                 .all(|path| self.may(permission, path) == other.may(permission, path))
     }
 
+    /// Whether a path that both `others` may read is closed to these rights. Unless `is_complete`, only the paths of templates
+    /// are compared.
+    pub(crate) fn reads_less_than_both(&self, others: [&Self; 2], is_complete: bool) -> bool {
+        let read = PathPermission::ReadTopic;
+        let is_lost =
+            |path: &str| !self.may(read, path) && others.iter().all(|it| it.may(read, path));
+        is_complete && is_lost("")
+            || others.into_iter().chain([self]).any(|Self { shared, bound }| {
+                let mut literal = shared.assigned.keys().chain(shared.isolated.iter());
+                bound.iter().any(|(path, _)| is_lost(path))
+                    || is_complete && literal.any(|path| is_lost(path))
+            })
+    }
+
     /// Whether a permission is given at a path or at some path below it; the empty path is the whole tree.
     #[must_use]
     pub fn may_somewhere_in(&self, permission: PathPermission, branch: &str) -> bool {
@@ -341,6 +355,25 @@ impl SecurityStore {
     #[must_use]
     pub fn role_rights(&self, roles: &[String]) -> RoleRights {
         RoleRights(Arc::new(Rights::unbound(self.shared_by(roles))))
+    }
+
+    /// Whether the change from `before` to these rules may both give roles to sessions and change permissions.
+    #[must_use]
+    pub fn changes_roles_and_permissions(&self, before: &Self) -> bool {
+        self.may_have_changed_roles(before) && !self.permits_as(before)
+    }
+
+    /// Whether the rules for what these roles may read differ from those of `before`. A branch that only a new template of
+    /// another role has made private does not count.
+    pub(crate) fn changes_reading_of(&self, before: &Self, roles: &[String]) -> bool {
+        let (former, mut present) = (before.shared_by(roles), self.shared_by(roles));
+        let known = before.open_prefixes();
+        for prefix in self.open_prefixes().into_iter().filter(|it| !known.contains(it)) {
+            present.isolated.remove(prefix);
+        }
+        let [former, present] = [former, present].map(Rights::unbound);
+        former.shared.templates != present.shared.templates
+            || !former.agrees_in(&present, PathPermission::ReadTopic, "")
     }
 
     fn shared_by(&self, roles: &[String]) -> Shared {

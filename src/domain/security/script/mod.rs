@@ -330,6 +330,13 @@ pub enum Problem {
     /// A hash that no password can be checked against, or that takes too much memory or time.
     #[error("the hash is not a complete argon2id PHC string, or takes too much memory or time")]
     UnusableHash,
+    /// The permissions change at once, but the role reaches the connected sessions in pages.
+    #[error(
+        "the script gives the role {0:?} to connected sessions and takes read permissions from their present roles; too many \
+         sessions are connected to change at once, so some would miss messages; assign the new role beside the old one in \
+         one script, and withdraw the old permissions in the next"
+    )]
+    InterruptsReaders(String),
     /// The principal exists already.
     #[error("the principal {0:?} exists already")]
     PrincipalExists(String),

@@ -122,6 +122,11 @@ impl SessionTable {
         self.by_id.range(range).map(|(_, session)| session.as_ref())
     }
 
+    /// The active sessions of all nodes.
+    pub(crate) fn connected(&self) -> impl Iterator<Item = &Session> {
+        self.by_host.iter().filter_map(|(_, id)| self.get(*id))
+    }
+
     /// The active sessions that a node serves, of any of its incarnations.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = &Session> {
         self.hosted(Host { node, incarnation: 0 }, Bound::Included(u64::MAX))

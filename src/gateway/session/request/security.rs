@@ -23,7 +23,8 @@ use quorate_domain::security::identity::Identity;
 use quorate_domain::security::permission::{GlobalPermission, PathPermission};
 use quorate_domain::security::revisions::{Revision, VersionedStore};
 use quorate_domain::security::script::{
-    AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, with_line_feeds,
+    AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, quoted,
+    with_line_feeds,
 };
 use quorate_domain::security::store::SecurityStore;
 use quorate_domain::topic::path::TopicPath;
@@ -124,12 +125,9 @@ async fn change_by(
         if *replaces {
             leave_out_revoked(&mut script, security.store());
         }
-        check_result(&script, security.store(), *replaces, by)?;
-        if *check {
-            return Ok(Answer::SecurityChanged(version));
-        }
-        drop(view);
-        let command = Command::ChangeSecurity(ChangeSecurity {
+        let may_interrupt = check_result(&script, security.store(), *replaces, by)?
+            .changes_roles_and_permissions(security.store());
+        let proposed = ChangeSecurity {
             id: *id,
             expected: version,
             replaces: *replaces,
@@ -137,7 +135,16 @@ async fn change_by(
             address: reader.address.to_string(),
             script: script.to_string(),
             asked_by: asked_by(reader),
-        });
+        };
+        if may_interrupt {
+            check_readers(context, Box::new(view), proposed.clone(), &script).await?;
+        } else {
+            drop(view);
+        }
+        if *check {
+            return Ok(Answer::SecurityChanged(version));
+        }
+        let command = Command::ChangeSecurity(proposed);
         match configure(context, reader, &command, patience).await? {
             (Outcome::Rejected(Rejection::ConfigurationConflict), index) => {
                 // The newer version may not have been applied here.
@@ -170,13 +177,13 @@ fn parse(script: &str) -> Result<Script, Answer> {
     Script::parse(&with_line_feeds(script)).map_err(|error| invalid(&error))
 }
 
-/// Checks the store that results when the principal `by` applies a script.
+/// Checks and returns the store that results when the principal `by` applies a script.
 fn check_result(
     script: &Script,
     store: &SecurityStore,
     replaces: bool,
     by: &str,
-) -> Result<(), Answer> {
+) -> Result<SecurityStore, Answer> {
     let changed = if replaces { store.replaced(script, by) } else { store.changed(script, by) };
     let changed = changed.map_err(|error| invalid(&error))?;
     changed
@@ -191,7 +198,24 @@ fn check_result(
         let text = "the rules could not be restored from their own text; nothing was changed";
         return Err(refused(ErrorCode::Internal, text, None));
     }
-    Ok(())
+    Ok(changed)
+}
+
+/// Refuses a change during which connected sessions would miss messages that they may read both before and after it.
+async fn check_readers(
+    context: &GatewayContext,
+    view: Box<Machine>,
+    change: ChangeSecurity,
+    script: &Script,
+) -> Result<(), Answer> {
+    let find = move || view.role_given_too_late(change);
+    let found = context.supervisor.blocking("check of a script", find).await;
+    let found = found.map_err(|_| refused(ErrorCode::NotReady, "the node is stopping", None))?;
+    let Some(role) = found else { return Ok(()) };
+    let name = quoted(&role);
+    let first = script.statements.iter().find(|it| it.statement.to_string().contains(&name));
+    let (line, column) = first.map_or((1, 1), |it| (it.line, it.column));
+    Err(invalid(&ScriptError { line, column, problem: Problem::InterruptsReaders(role) }))
 }
 
 /// Leaves out the tokens that the store does not have: an old version may have had them, and they were revoked since.

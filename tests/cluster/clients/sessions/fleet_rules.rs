@@ -1,7 +1,7 @@
 //! A change of the rules that reaches more sessions than one command can.
 
 use futures::StreamExt as _;
-use quorate::client::ScriptOptions;
+use quorate::client::{ErrorCode, ScriptOptions};
 use quorate::domain::command::{Command, DetachSession, OpenSession};
 use quorate::domain::id::SessionId;
 use quorate::domain::machine::Machine;
@@ -12,6 +12,11 @@ use crate::test_cluster::{TestCluster, propose, until};
 
 const CONNECTED: u64 = 2_500;
 const ABSENT: u64 = 5_500;
+const ADDITION: &str = r#"set "NEW" default path permissions [READ_TOPIC]
+assign roles "fleet" ["NEW" "OLD"]"#;
+const RENAMING: &str = r#"set "OLD" default path permissions []
+set "NEW" default path permissions [READ_TOPIC]
+assign roles "fleet" ["NEW"]"#;
 
 /// The sessions that have exactly this role: those that are connected, and all.
 fn count(view: &Machine, role: &str) -> [u64; 2] {
@@ -59,6 +64,44 @@ async fn connected_sessions_have_new_roles_at_the_answer_and_another_leader_does
         };
         until("all sessions have the new role", is_complete).await;
     }
+    cluster.settle().await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_that_would_interrupt_readers_is_refused_and_its_two_halves_are_not() {
+    let mut cluster = TestCluster::three().await;
+    cluster.settle().await;
+    let mut gateways = Gateways::open(&cluster);
+    let follower = cluster.follower().await;
+    let (node, client) = (cluster.node(&follower).clone(), gateways.client(&[&follower]).await);
+    // A gateway would detach the sessions of its node that have no connection.
+    let other = cluster.up.keys().find(|name| **name != follower).unwrap().clone();
+    gateways.close(&other).await;
+    let host = cluster.node(&other).clone();
+    let apply = |script| soon(client.change_security(script, ScriptOptions::default()));
+    apply(r#"add principal "fleet" "secret" ["OLD"]"#).await.unwrap();
+    apply(r#"set "OLD" default path permissions [READ_TOPIC]"#).await.unwrap();
+    let connect = |id| {
+        let node = &node;
+        let open = Command::OpenSession(OpenSession {
+            principal: "fleet".to_owned(),
+            roles: vec!["OLD".to_owned()],
+            seen: node.view().applied(),
+            ..OpenSession::plain(SessionId(id), host.member().id, host.member().incarnation)
+        });
+        async move { assert_eq!(propose(node, &open).await.0, Outcome::Session { epoch: 1 }) }
+    };
+    futures::stream::iter(1..=CONNECTED).for_each_concurrent(256, connect).await;
+    until("the fleet is connected", || count(&node.view(), "OLD")[0] == CONNECTED).await;
+
+    let refusal = apply(RENAMING).await.unwrap_err();
+    assert_eq!(refusal.code(), Some(ErrorCode::InvalidScript));
+    assert!(refusal.to_string().contains("withdraw the old permissions in the next"), "{refusal}");
+    assert_eq!(count(&node.view(), "OLD")[0], CONNECTED);
+    apply(ADDITION).await.unwrap();
+    apply(RENAMING).await.unwrap();
+    assert_eq!(count(&node.view(), "NEW")[0], CONNECTED);
     cluster.settle().await;
     cluster.stop_all().await;
 }
