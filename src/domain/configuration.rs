@@ -232,7 +232,7 @@ impl Configuration {
         if self.trees.is_empty() {
             return None;
         }
-        let profile = sessions.profile_for_tree(session);
+        let profile = sessions.anticipated_profile(session);
         let seen =
             FilteredSession { profile: &profile, ..FilteredSession::of(session, &self.members) };
         self.trees.of(&seen, self.security().store())

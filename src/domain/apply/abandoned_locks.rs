@@ -35,7 +35,8 @@ pub(crate) fn end_holders(
             sessions.get(lock.holder.session).filter(|it| it.detached_at_ms().is_some())?;
         let sender = sessions.get(context.origin.session)?;
         let of_sender = known.of_roles(security, sender.roles());
-        let of_holder = known.of(security, Identity::of(holder.profile()));
+        // A pending change of the rules may entitle the holder to its lock.
+        let of_holder = known.of(security, Identity::of(&sessions.anticipated_profile(holder)));
         let store = security.store();
         let yields = of_sender.entitlement(store, sender.principal()).class
             == ClientClass::Administrator

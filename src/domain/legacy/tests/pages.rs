@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::sessions::acquire;
 use super::wills::{has_will, set_will, will};
-use crate::apply::fixture::{Fixture, NODE, path, plain, update};
+use crate::apply::fixture::{Fixture, NODE, path, plain, set, string, update};
 use crate::command::archive::StoredCommand;
 use crate::command::entry::{Payload, Proposal};
 use crate::command::{
@@ -79,6 +80,11 @@ impl Fixture {
         let origin = Origin { role_version, ..self.origin(LAST) };
         let (answered, _) = self.propose(origin, Command::Subscribe(subscribe).encode());
         assert_eq!(answered.outcome, Outcome::Done);
+    }
+
+    fn late_role(&self, script: &str) -> Option<String> {
+        let Command::ChangeSecurity(change) = self.script(script) else { panic!("not a script") };
+        self.machine.role_given_too_late(change)
     }
 
     fn pending(&self) -> usize {
@@ -257,6 +263,62 @@ fn removal_policies_judge_sessions_by_their_new_roles_at_once() {
     };
     let visits = &mut Visits::within(machine.command_work());
     assert_eq!(hold(&policy, topic, &record, facts, visits), [false, true]);
+}
+
+#[test]
+fn a_role_comes_too_late_only_if_a_session_beyond_the_first_page_would_miss_messages() {
+    let mut fixture = Fixture::of_fleet();
+    let withdrawal = r#"set "OLD" default path permissions []"#;
+    let closing = r#"set "OLD" path "a" permissions []"#;
+    let no_writing = r#"set "OLD" default path permissions [READ_TOPIC]"#;
+    let reads_all = r#"set "NEW" default path permissions [READ_TOPIC]"#;
+    let reads_b = r#"set "NEW" path "b" permissions [READ_TOPIC]"#;
+    let reads_own = r#"set "NEW" template "own/{$Principal}" permissions [READ_TOPIC]"#;
+    for (statements, is_late) in [
+        ([reads_all, withdrawal, NEW_ROLE], true),
+        ([reads_all, closing, NEW_ROLE], true),
+        ([reads_b, withdrawal, NEW_ROLE], true),
+        ([reads_own, withdrawal, NEW_ROLE], true),
+        ([reads_b, closing, NEW_ROLE], false),
+        ([reads_all, no_writing, NEW_ROLE], false),
+        ([reads_all, reads_own, NEW_ROLE], false),
+        ([reads_all, withdrawal, r#"assign roles "fleet" []"#], false),
+        ([reads_all, withdrawal, REMOVAL], false),
+    ] {
+        let script = statements.join("\n");
+        assert_eq!(fixture.late_role(&script).as_deref(), is_late.then_some("NEW"), "{script}");
+    }
+    fixture.detach_fleet(FLEET - 500);
+    assert_eq!(fixture.late_role(REPLACEMENT), None);
+}
+
+#[test]
+fn a_role_that_an_earlier_change_gives_never_comes_too_late() {
+    let mut fixture = Fixture::of_fleet();
+    fixture.run_script(r#"assign roles "fleet" ["NEW" "OLD"]"#);
+    assert_eq!(fixture.roles_of(LAST), ["OLD"]);
+    assert_eq!(fixture.late_role(REPLACEMENT), None);
+}
+
+#[test]
+fn a_disconnected_session_keeps_a_lock_to_which_its_new_role_entitles_it() {
+    let (mut fixture, admin) = (Fixture::new(), SessionId(3));
+    let rules = |role: &str| {
+        format!(
+            r#"trust issuer "app" url "https://id.example" audience "q" roles ["{role}"]
+set "OLD" default path permissions []
+set "{role}" default path permissions [UPDATE_TOPIC MODIFY_TOPIC ACQUIRE_LOCK]"#
+        )
+    };
+    fixture.add("a", plain(TopicType::String));
+    fixture.run_script(&rules("OLD"));
+    fixture.open_fleet(FLEET, |id| format!("app:{id}"));
+    fixture.log_in(admin, "admin", &["ADMINISTRATOR"]);
+    fixture.must(LAST, acquire("writer:a"));
+    fixture.detach_fleet(FLEET);
+    fixture.run_script(&rules("NEW"));
+    assert_eq!(fixture.attempt(admin, set("a", string("x"))), Some(Rejection::ExclusiveWriter));
+    assert_eq!(fixture.roles_of(LAST), ["OLD"]);
 }
 
 #[test]

@@ -183,7 +183,7 @@ impl SessionTable {
 
     /// The receiving profile, even if the session is about to end. A revocation makes no new version of the rules, so it must not
     /// change the tree of a session.
-    pub(crate) fn profile_for_tree<'a>(&self, session: &'a Session) -> Cow<'a, Profile> {
+    pub(crate) fn anticipated_profile<'a>(&self, session: &'a Session) -> Cow<'a, Profile> {
         let fate = self.is_anticipated(session).then(|| self.fate_of(session));
         profile_with(session, fate.and_then(|it| it.roles))
     }
@@ -305,7 +305,8 @@ impl SessionTable {
     pub(crate) fn pass_behind(&mut self, id: SessionId) {
         let backlog = &mut self.backlog;
         let (lap, _) = backlog.place_of(id);
-        let cursor = id.0.checked_add(1).map_or((lap.saturating_add(1), 0), |next| (lap, next));
+        let cursor =
+            id.0.checked_add(1).map_or_else(|| (lap.saturating_add(1), 0), |next| (lap, next));
         backlog.progress.cursor = cursor;
         backlog.set_mark(id, None);
         while backlog.changes.front().is_some_and(|it| it.end <= cursor)
