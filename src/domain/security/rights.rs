@@ -363,15 +363,9 @@ impl SecurityStore {
         self.may_have_changed_roles(before) && !self.permits_as(before)
     }
 
-    /// Whether the rules for what these roles may read differ from those of `before`. A branch that only a new template of
-    /// another role has made private does not count.
+    /// Whether the rules for what these roles may read differ from those of `before`.
     pub(crate) fn changes_reading_of(&self, before: &Self, roles: &[String]) -> bool {
-        let (former, mut present) = (before.shared_by(roles), self.shared_by(roles));
-        let known = before.open_prefixes();
-        for prefix in self.open_prefixes().into_iter().filter(|it| !known.contains(it)) {
-            present.isolated.remove(prefix);
-        }
-        let [former, present] = [former, present].map(Rights::unbound);
+        let [former, present] = [before, self].map(|rules| Rights::unbound(rules.shared_by(roles)));
         former.shared.templates != present.shared.templates
             || !former.agrees_in(&present, PathPermission::ReadTopic, "")
     }

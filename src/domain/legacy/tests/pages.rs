@@ -281,7 +281,7 @@ fn a_role_comes_too_late_only_if_a_session_beyond_the_first_page_would_miss_mess
         ([reads_own, withdrawal, NEW_ROLE], true),
         ([reads_b, closing, NEW_ROLE], false),
         ([reads_all, no_writing, NEW_ROLE], false),
-        ([reads_all, reads_own, NEW_ROLE], false),
+        ([reads_all, reads_own, NEW_ROLE], true),
         ([reads_all, withdrawal, r#"assign roles "fleet" []"#], false),
         ([reads_all, withdrawal, REMOVAL], false),
     ] {
