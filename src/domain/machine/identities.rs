@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::id::SessionId;
 use crate::legacy::fixed_shares;
 use crate::limits::ClientClass;
+use crate::node::capacity::StateLimit;
 use crate::session::record::estimates::Estimates;
 use crate::session::table::Allowance;
 
@@ -77,6 +78,7 @@ impl Machine {
             sessions_max: entitlement.limits.sessions.unwrap_or(u64::MAX),
             bytes_max: entitlement.limits.bytes.unwrap_or(u64::MAX),
             room_bytes,
+            reserve_bytes: context.state_limit.map_or(0, StateLimit::reserve_bytes),
             is_opening: matches!(command, Command::OpenSession(_)),
             is_upkeep: is_upkeep(command),
         })

@@ -244,7 +244,7 @@ impl Profile {
             {
                 properties.remove(*key);
                 properties.extend(
-                    self.properties.get(*key).map(|list| ((*key).to_owned(), list.to_owned())),
+                    self.properties.get(key).map(|list| ((*key).to_owned(), list.to_owned())),
                 );
             }
         }

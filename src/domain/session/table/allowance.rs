@@ -16,19 +16,26 @@ pub(crate) struct Allowance {
     pub(crate) bytes_max: u64,
     /// The memory that the topics leave to all sessions.
     pub(crate) room_bytes: u64,
+    /// The part of the state limit that is closed to topics.
+    pub(crate) reserve_bytes: u64,
     pub(crate) is_opening: bool,
     /// An existing client cannot do without the command.
     pub(crate) is_upkeep: bool,
 }
 
-/// The memory for the sessions of backends and administrators. As those of end users, they leave about an eighth of the room to the
-/// messages for absent devices. A device that was admitted last can still subscribe, and an administrator can still connect when
-/// wills have taken the rest.
-fn service_pool(class: ClientClass, room_bytes: u64, is_opening: bool) -> FairShare {
-    let part = room_bytes / 64;
-    let open = if is_opening { 56 } else { 57 };
-    let reserve = if class == ClientClass::Administrator { 12 } else { 1 };
-    FairShare::new(open * part, reserve * part)
+impl Allowance {
+    /// Whether a backend or an administrator may have this demand. As end users do, it leaves about an eighth of the room to the
+    /// messages for absent devices, and a device that was admitted last can still subscribe. Small holders also get in beyond that,
+    /// when topics or wills have taken the rest of the room.
+    fn admits_service(self, demand: Demand) -> bool {
+        let part = self.room_bytes / 64;
+        let open = if self.is_opening { 56 } else { 57 };
+        let beyond = if self.class == ClientClass::Administrator { 1 } else { 2 };
+        let most = self.room_bytes.saturating_add(self.reserve_bytes / beyond);
+        let is_small = demand.own <= (part / 8).max(SMALL_SESSION_BYTES_MAX as u64);
+        FairShare::new(open * part, part).admits(self.class, demand)
+            || is_small && demand.total <= most
+    }
 }
 
 impl SessionTable {
@@ -69,33 +76,34 @@ impl SessionTable {
         growth: usize,
         small_and_transient: bool,
     ) -> Result<(), Exceeded> {
-        let Some(Allowance { class, bytes_max, room_bytes, is_opening, is_upkeep, .. }) =
-            self.allowance
-        else {
-            return Ok(());
-        };
+        let Some(allowance) = self.allowance else { return Ok(()) };
+        let Allowance { class, bytes_max, room_bytes, is_upkeep, .. } = allowance;
         let own = self.usage_of(session.principal());
         Limit::RoleSessionBytes.check_at(own.bytes + growth, bytes_max)?;
-        // The state limit decides about these for backends and administrators.
-        let is_needed = small_and_transient || is_upkeep;
-        let (pool, limit) = match class {
-            ClientClass::EndUser if is_needed && own.bytes + growth <= EXEMPT_BYTES_MAX => {
-                return Ok(());
-            }
-            ClientClass::EndUser => {
-                // The last eighth of the fixed limit is closed to the lasting sessions of every class.
-                let fixed = self.bounds.all.bytes as u64 / 8 * 7;
-                match self.bounds.are_lifted || room_bytes <= fixed {
-                    true => (FairShare::within(room_bytes), Limit::SessionBytes),
-                    false => (FairShare::within(fixed), Limit::FixedSessions),
-                }
-            }
-            _ if is_needed || !self.bounds.are_lifted => return Ok(()),
-            _ => (service_pool(class, room_bytes, is_opening), Limit::SessionBytes),
-        };
         let grown = |usage: Usage| (usage.bytes + usage.answers_bytes + growth) as u64;
         let demand = Demand { total: grown(self.usage), own: grown(own) };
-        let is_admitted = pool.with_unit(SMALL_SESSION_BYTES_MAX as u64).admits(class, demand);
-        if is_admitted { Ok(()) } else { Err(limit.at(pool.capacity())) }
+        let is_needed = small_and_transient || is_upkeep;
+        if class != ClientClass::EndUser {
+            // The state limit alone decides about what a client needs.
+            let is_admitted =
+                is_needed || !self.bounds.are_lifted || allowance.admits_service(demand);
+            return if is_admitted {
+                Ok(())
+            } else {
+                Err(Limit::SessionBytes.at(room_bytes / 8 * 7))
+            };
+        }
+        if is_needed && own.bytes + growth <= EXEMPT_BYTES_MAX {
+            return Ok(());
+        }
+        // The last eighth of the fixed limit is closed to the lasting sessions of every class.
+        let fixed = self.bounds.all.bytes as u64 / 8 * 7;
+        let capacity = if self.bounds.are_lifted { room_bytes } else { room_bytes.min(fixed) };
+        let pool = FairShare::within(capacity).with_unit(SMALL_SESSION_BYTES_MAX as u64);
+        match pool.admits(class, demand) {
+            true => Ok(()),
+            false if capacity == room_bytes => Err(Limit::SessionBytes.at(capacity)),
+            false => Err(Limit::FixedSessions.at(capacity)),
+        }
     }
 }

@@ -119,6 +119,10 @@ fn a_fleet_with_one_principal_fills_the_memory_and_leaves_room_for_others() {
     assert!((limit / 100 * 81..limit / 100 * 83).contains(&public.0.machine.state_bytes()));
     let last = public.0.machine.sessions().iter().last().unwrap().id();
     assert_eq!(public.apply(Some(last), &subscribe(1, ">team/a".to_owned(), false)), Outcome::Done);
+    // Topics take that rest too.
+    let is_added =
+        |n: &u32| !public.apply(Some(last), &put(&format!("team/{n}"), 50_000)).is_rejected();
+    assert!((0..200).filter(is_added).count() > 100);
     for role in ["TOPIC_CONTROL", "ADMINISTRATOR"] {
         assert!(public.open(&format!("app:{role}"), role).is_ok(), "{role}");
     }
