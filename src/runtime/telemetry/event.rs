@@ -312,7 +312,7 @@ events! {
         waiting."]
     WAITING = "Q-230";
     /// The cluster has reached its memory limit (the state limit), and refuses changes that need more memory.
-    #[remedy = "Remove topics, or give every voter more memory. See [Memory](docs/operate/sizing.md#memory)."]
+    #[remedy = "Remove topics, close sessions, or give every voter more memory. See [Memory](docs/operate/sizing.md#memory)."]
     STATE_FULL = "Q-240";
     /// The state is well below the cluster's limit again.
     #[remedy = "Nothing."]

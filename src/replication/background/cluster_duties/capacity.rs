@@ -36,15 +36,17 @@ impl ClusterDuties {
             let view = self.core.log_state.state.view();
             let Some(limit) = view.configuration().state_limit() else { continue };
             let (state_bytes, limit_bytes) = (view.state_bytes(), limit.bytes);
-            let is_full = is_full(was_full, state_bytes, limit);
+            // Sessions are refused when they have 7/8 of the room.
+            let kept_free = view.sessions().usage().bytes as u64 / 7;
+            let is_full = is_full(was_full, state_bytes + kept_free, limit);
             match (std::mem::replace(&mut was_full, is_full), is_full) {
                 (false, true) => tracing::warn!(
                     event = event::STATE_FULL,
                     limited_by = limiting_voters(view.configuration(), limit),
                     state_bytes,
                     limit_bytes,
-                    "the state has reached the cluster's limit, so new topics and larger values are refused: \
-                     remove topics, or give every voter more memory for the state and its connections"
+                    "the state has reached the cluster's limit, so new topics, larger values or new sessions are refused: \
+                     remove topics, close sessions, or give every voter more memory for the state and its connections"
                 ),
                 (true, false) => tracing::info!(
                     event = event::STATE_HAS_ROOM,
