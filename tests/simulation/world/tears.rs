@@ -39,7 +39,7 @@ impl World {
         for place in others.into_iter().chain([victim]) {
             self.later(Duration::ZERO, Later::Start(place));
         }
-        // The loss of a single bit cannot be told from a flipped one.
+        // The loss of a single bit cannot be distinguished from a flipped one.
         let is_torn = lost_bits > 1;
         let patience = START_PATIENCE + ELECTIONS_MAX * self.plan.pace.election();
         let has_leader = |world: &Self| {

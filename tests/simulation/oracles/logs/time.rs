@@ -21,6 +21,8 @@ const COMMON_TIME_MS: u64 = 1_500;
 const LEASE_MS: u64 = 500;
 /// How long a session may exist past its timeout: leaders change, and the next one checks first.
 const EXPIRY_MS: u64 = 5_000;
+/// How much longer it may exist in a run with faults, because the cluster keeps it while other clients return.
+const HOLD_MS: u64 = 30_000;
 /// After this long without faults there is a leader that counts time.
 const SETTLED_MS: u64 = 6_000;
 
@@ -45,7 +47,9 @@ pub(crate) fn check(history: &History, replay: &Replay) -> Result<(), Violation>
         follows_the_wall(wall_ms, &stamps, &outages, GAIN_MS + error_ms)?;
         advances(history, wall_ms, &stamps)?;
     }
-    sessions_end(&stamps, replay)
+    let is_fault = |it: &Incident| matches!(it.what, Happening::Fault { .. });
+    let hold_ms = if history.incidents.iter().any(is_fault) { HOLD_MS } else { 0 };
+    sessions_end(&stamps, replay, EXPIRY_MS + hold_ms)
 }
 
 fn stamps(replay: &Replay) -> Vec<Stamp> {
@@ -148,9 +152,9 @@ fn advances(history: &History, wall_ms: u64, stamps: &[Stamp]) -> Result<(), Vio
     Err(Violation::new(NAME, text))
 }
 
-fn sessions_end(stamps: &[Stamp], replay: &Replay) -> Result<(), Violation> {
+fn sessions_end(stamps: &[Stamp], replay: &Replay, late_ms: u64) -> Result<(), Violation> {
     for stamp in stamps {
-        let over = stamp.log_ms.saturating_sub(EXPIRY_MS);
+        let over = stamp.log_ms.saturating_sub(late_ms);
         let machine = replay.after(stamp.entry);
         let late = machine.and_then(|machine| machine.expired_sessions(over, 1).pop());
         if let Some(session) = late {
