@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_storage::snapshot::Catalogue;
 use quorate_storage::{Log, RecordKind};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 
 pub(crate) use self::members::MemberLogs;
 
@@ -62,6 +62,9 @@ pub(crate) struct History {
     /// Schedules the pages that come from other members.
     transfers: ReplayerPool<()>,
     summaries: Arc<Summaries>,
+    /// Held by the reader that reads entries without a summary. The others then pass these entries by their new summary, instead of
+    /// each looking at every page.
+    exploring: Arc<Mutex<()>>,
     /// How often all that was read has been dropped.
     forgotten: Arc<AtomicU64>,
     /// Events and topics that selections have examined.
@@ -98,6 +101,7 @@ impl History {
             derivations: ReplayerPool::new(),
             transfers: ReplayerPool::new(),
             summaries: Arc::default(),
+            exploring: Arc::default(),
             forgotten: Arc::default(),
             examined: Arc::default(),
             done,
@@ -139,6 +143,10 @@ impl History {
     /// The first entry from `start` on that may have an event with one of the keys. `None` means all keys.
     fn next_wanted(&self, keys: Option<&[Key]>, start: u64) -> u64 {
         keys.map_or(start, |keys| self.summaries.next(keys, start, self.generation()))
+    }
+
+    fn is_summarised(&self, entry: u64) -> bool {
+        self.next_wanted(Some(&[]), entry) > entry
     }
 
     /// The events and topics that all selections of this run have examined.
@@ -190,11 +198,13 @@ struct Span {
     /// The first entry after `start` that the reader may need.
     next: u64,
     last: u64,
+    /// The reader would be content with a summary of `start`, which is missing.
+    is_exploring: bool,
 }
 
 impl Span {
     fn whole(start: u64, last: u64) -> Self {
-        Self { start, next: start + 1, last }
+        Self { start, next: start + 1, last, is_exploring: false }
     }
 }
 
@@ -273,9 +283,14 @@ impl JournalReader {
     ) -> bool {
         let start = first_entry(excerpt.until());
         if !self.page.entries.contains(&start) {
-            let next = self.history.next_wanted(branch_keys(filter).as_deref(), start + 1);
-            if !self.make(Span { start, next, last: oldest }).await {
+            let keys = branch_keys(filter);
+            let next = self.history.next_wanted(keys.as_deref(), start + 1);
+            let is_exploring = keys.is_some() && !self.history.is_summarised(start);
+            if !self.make(Span { start, next, last: oldest, is_exploring }).await {
                 return false;
+            }
+            if self.page.entries.is_empty() {
+                return true;
             }
         }
         if self.page.blocks.select(filter, excerpt) {
@@ -379,13 +394,18 @@ impl History {
         }
     }
 
-    /// Waits for a turn on disk, and reads a page in it. `None` when the node stops.
+    /// Waits for a turn on disk, and reads a page in it. `None` when the node stops. The page is empty if an exploring reader
+    /// can use a summary by now.
     async fn page(&self, span: Span) -> Option<Result<Page, ReplayError>> {
         let Span { start, last, .. } = span;
         if let Some(page) = self.pool.recent(start) {
             return Some(Ok(page));
         }
         if self.journal.outline().covers(start) && reaches(&self.log, &self.catalogue, start) {
+            let _turn = if span.is_exploring { Some(self.exploring.lock().await) } else { None };
+            if span.is_exploring && self.is_summarised(start) {
+                return Some(Ok(Page::default()));
+            }
             let lease = match self.derivations.ask(start, self.clock.now()).await.ok()? {
                 Grant::Page(page) => return Some(Ok(page)),
                 Grant::Lease(lease) => lease,
@@ -420,18 +440,20 @@ impl History {
 
     /// Records the summary of a new page, and passes the page to the readers that wait for it. Takes milliseconds.
     fn share(&self, lease: Lease<()>, page: &Page, generation: u64) {
-        self.summarise(page, generation);
+        self.summarise(&page.entries, page.blocks.blocks(), generation);
         let done = Done { machine: (), sought: 0, page: page.clone(), is_last: true };
         lease.give_back(done, self.clock.now());
     }
 
-    fn summarise(&self, page: &Page, generation: u64) {
-        let budget = self.journal.outline().budget();
-        self.summaries.add(&page.entries, page.blocks.blocks(), generation, &budget);
+    fn summarise(&self, entries: &Range<u64>, blocks: &[Arc<Block>], generation: u64) {
+        if let Some(view) = self.journal.view() {
+            self.summaries.set_sessions(view.sessions().len());
+        }
+        self.summaries.add(entries, blocks, generation, &self.journal.outline().budget());
     }
 
     /// Reads a page with the outline; `None` if that lacks something for it. Reads the disk.
-    fn derive(&self, Span { start, next, last }: Span) -> Result<Option<Page>, ReplayError> {
+    fn derive(&self, Span { start, next, last, .. }: Span) -> Result<Option<Page>, ReplayError> {
         // If nobody needs a further entry that a page could reach, the one entry makes the page.
         let next = self.derivations.first_waiting_after(start).map_or(next, |it| it.min(next));
         let last = if next > start + SPARSE_ENTRIES { start } else { last };
@@ -502,7 +524,7 @@ impl History {
         }
         self.done.fetch_add(replayer.done() - before, Ordering::Relaxed);
         let page = blocks.into_page(start..replayer.next(), &budget);
-        self.summarise(&page, generation);
+        self.summarise(&page.entries, page.blocks.blocks(), generation);
         let is_last = replayer.next() >= end || self.journal.outline().covers(replayer.next());
         let done = Done { machine: counted, sought, page: page.clone(), is_last };
         lease.give_back(done, self.clock.now());

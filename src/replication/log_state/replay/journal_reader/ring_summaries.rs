@@ -30,7 +30,7 @@ impl History {
     /// Summarises the entries in the ring that no summary covers yet. Takes milliseconds.
     fn summarise_ring(&self) {
         let generation = self.generation();
-        let (budget, last) = (self.journal.outline().budget(), self.journal.applied_now());
+        let last = self.journal.applied_now();
         let mut passed = 0;
         while passed < last && generation == self.generation() {
             let start = self.summaries.next(&[], passed + 1, generation);
@@ -47,7 +47,7 @@ impl History {
                     let Some(end) = filling.or_else(|| blocks.last()).map(|it| it.entry) else {
                         return;
                     };
-                    self.summaries.add(&(start..end + 1), &blocks, generation, &budget);
+                    self.summarise(&(start..end + 1), &blocks, generation);
                     end
                 }
             };

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -14,8 +15,11 @@ use crate::log_state::journal::Block;
 use crate::log_state::journal::filter::{Key, keys_of};
 use crate::log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
 
-/// The memory of all summaries, unless an eighth of the readers' budget is less.
+/// The memory of all summaries in a cluster without sessions, unless an eighth of the readers' budget is less.
 const SUMMARIES_BYTES_MAX: u64 = 16 << 20;
+/// Their further memory for each session. A fleet adds a posting whenever a device connects or leaves, and would otherwise displace
+/// the summaries that its sleeping devices need.
+const SUMMARY_BYTES_PER_SESSION: u64 = 128;
 /// Neighbours are merged up to this number of postings, so that a reader consults few summaries.
 const MERGED_POSTINGS_MAX: usize = 65_536;
 /// The entries that the oldest summary keeps of each branch.
@@ -52,6 +56,7 @@ pub(super) struct Summaries {
     known: Mutex<Known>,
     /// Held while a summary is added, so that readers wait only while the result is stored.
     adding: Mutex<()>,
+    sessions: AtomicU64,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -63,6 +68,11 @@ struct Known {
 }
 
 impl Summaries {
+    /// Records the number of sessions, on which the memory of the summaries depends.
+    pub(super) fn set_sessions(&self, sessions: usize) {
+        self.sessions.store(sessions as u64, Ordering::Relaxed);
+    }
+
     /// The first entry from `start` on that may have one of the keys, or that no summary covers.
     pub(super) fn next(&self, keys: &[Key], mut start: u64, generation: u64) -> u64 {
         let summaries = self.of_generation(generation);
@@ -100,7 +110,7 @@ impl Summaries {
             new = merged;
         }
         summaries.insert(new.entries.start, Arc::new(new));
-        shrink(&mut summaries, budget);
+        shrink(&mut summaries, self.sessions.load(Ordering::Relaxed), budget);
         let mut known = self.lock();
         if known.generation <= generation {
             *known = Known { summaries: Arc::new(summaries), generation };
@@ -123,14 +133,17 @@ fn covering(summaries: &BTreeMap<u64, Arc<Summary>>, entry: u64) -> Option<&Arc<
 }
 
 /// Thins out or drops the oldest summaries until all fit into their memory.
-fn shrink(summaries: &mut BTreeMap<u64, Arc<Summary>>, budget: &ReaderBudget) {
-    let bytes_max = SUMMARIES_BYTES_MAX.min(budget.limit() / 8);
+fn shrink(summaries: &mut BTreeMap<u64, Arc<Summary>>, sessions: u64, budget: &ReaderBudget) {
+    let bytes_max =
+        (SUMMARIES_BYTES_MAX + sessions * SUMMARY_BYTES_PER_SESSION).min(budget.limit() / 8);
+    // The oldest summary is sorted again whenever it absorbs a neighbour, so it does not grow with the sessions.
+    let oldest_bytes_max = bytes_max.min(SUMMARIES_BYTES_MAX) / 2;
     while summaries.values().map(|summary| summary.bytes()).sum::<u64>() > bytes_max
         && let Some((first, oldest)) = summaries.pop_first()
     {
         let next = summaries.get(&oldest.entries.end);
         let merged = next.and_then(|next| oldest.merged(next, THINNED_ENTRIES, budget));
-        if let Some(merged) = merged.filter(|merged| merged.bytes() <= bytes_max / 2) {
+        if let Some(merged) = merged.filter(|merged| merged.bytes() <= oldest_bytes_max) {
             summaries.remove(&oldest.entries.end);
             summaries.insert(first, Arc::new(merged));
         }
@@ -213,6 +226,22 @@ mod tests {
         assert_eq!(["a", "a/2", "c"].map(|branch| next(branch, 13)), [25, 25, 30]);
         assert_eq!(summaries.next(&keys("c"), 10, 1), 10);
         assert_eq!(branch_keys(&Branches::of(&["a", ""])), None);
+    }
+
+    #[test]
+    fn a_fleet_does_not_displace_the_summaries_of_its_sleeping_devices() {
+        let budget = ReaderBudget::default();
+        let first_kept = |sessions| {
+            let of_entry = |entry: u64| {
+                let postings = (0..1 << 16).map(|key| Posting(((entry as Key) << 16) + key, 0));
+                (entry, Arc::new(Summary::new(entry..entry + 1, postings.collect(), &budget)))
+            };
+            let mut summaries = (0..56).map(of_entry).collect();
+            shrink(&mut summaries, sessions, &budget);
+            summaries.into_keys().next()
+        };
+        assert!(first_kept(0) > Some(0));
+        assert_eq!(first_kept(200_000), Some(0));
     }
 
     #[test]
