@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::{ClusterDuties, PATIENCE};
 use quorate_domain::command::{Command, FollowRules};
-use quorate_domain::id::Index;
 use quorate_domain::outcome::Outcome;
 
 /// Interval at which the leader looks whether changes are pending.
@@ -28,10 +27,8 @@ impl ClusterDuties {
                 if !matches!(proposed, Ok((Outcome::Sessions { more: true, .. }, _))) {
                     break;
                 }
-                // No request waits for the disconnected sessions, so they leave half of the time to other work.
-                if state.shared_view().sessions().have_connected_followed(Index(u64::MAX)) {
-                    tokio::time::sleep(self.clock.since(began).min(PAUSE_MAX)).await;
-                }
+                // The pause leaves half of the time to the clients' writes, and to the workers that follow the page.
+                tokio::time::sleep(self.clock.since(began).min(PAUSE_MAX)).await;
             }
         }
     }
