@@ -94,18 +94,18 @@ class FleetCluster(Cluster):
             client.leave()
         return count - 1
 
-    def await_idle(self, own_commands: Callable[[], int] = lambda: 0) -> None:
-        """Waits for a second in which the nodes apply almost nothing except the caller's own commands."""
+    def await_idle(self, own_commands: Callable[[], int] = lambda: 0, seconds: int = 1) -> None:
+        """Waits for a period in which the nodes apply almost nothing except the caller's own commands."""
 
         def others() -> float:
             return self.total("commands_applied_total") / len(self.names) - own_commands()
 
         def is_idle() -> bool:
             before = others()
-            time.sleep(1)
+            time.sleep(seconds)
             return others() - before < 8
 
-        wait("the cluster is idle", is_idle, 180)
+        wait("the cluster is idle", is_idle, TIMEOUT)
 
     def snapshot(self) -> None:
         self.run("cluster", "snapshot", timeout=TIMEOUT)

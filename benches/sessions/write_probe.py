@@ -33,7 +33,8 @@ def beside(cluster: FleetCluster, work: Callable[[], object]) -> str:
         writers = [pool.submit(write, name) for name in cluster.names]
         try:
             work()
-            cluster.await_idle(lambda: len(durations))
+            # A busy cluster may apply only a few pages of a change in a second.
+            cluster.await_idle(lambda: len(durations), seconds=4)
         finally:
             is_over.set()
     for writer in writers:
