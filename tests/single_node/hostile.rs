@@ -98,7 +98,8 @@ impl Raw {
         } else {
             soon(self.connection.open_uni()).await.unwrap()
         };
-        soon(stream.send_frames(word)).await.unwrap();
+        // The node may stop the stream before it has been written.
+        let _ = soon(stream.send_frames(word)).await;
     }
 
     pub(crate) fn is_open(&self) -> bool {
