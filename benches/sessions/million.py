@@ -86,7 +86,11 @@ class Trial:
         )
 
     def connect_devices(self) -> None:
+        began, were_away = time.monotonic(), not self.cluster.online
         self.cluster.connect_devices(self.options.connected, self.fleet.principal(0))
+        wait("the devices have caught up", lambda: self.cluster.total("sessions_behind") == 0, TIMEOUT)
+        if were_away:
+            say(f"  the devices have connected and caught up in {time.monotonic() - began:.0f} s")
         self.cluster.await_idle()
 
     def bench(self, leader: str, *arguments: str) -> dict[str, Any]:
