@@ -285,7 +285,9 @@ impl JournalReader {
         if !self.page.entries.contains(&start) {
             let keys = branch_keys(filter);
             let next = self.history.next_wanted(keys.as_deref(), start + 1);
-            let is_exploring = keys.is_some() && !self.history.is_summarised(start);
+            let is_exploring = keys.is_some()
+                && !self.history.is_summarised(start)
+                && self.history.journal.outline().covers(start);
             if !self.make(Span { start, next, last: oldest, is_exploring }).await {
                 return false;
             }
@@ -401,26 +403,19 @@ impl History {
         if let Some(page) = self.pool.recent(start) {
             return Some(Ok(page));
         }
-        if self.journal.outline().covers(start) && reaches(&self.log, &self.catalogue, start) {
-            let _turn = if span.is_exploring { Some(self.exploring.lock().await) } else { None };
-            if span.is_exploring && self.is_summarised(start) {
-                return Some(Ok(Page::default()));
+        let turn = if span.is_exploring { Some(self.exploring.lock().await) } else { None };
+        if span.is_exploring && self.is_summarised(start) {
+            // Each turn summarises a further page. Otherwise every page would take a turn of each waiting reader.
+            let unknown = self.next_wanted(Some(&[]), start);
+            if unknown <= last {
+                let _summarised = self.derived_page(Span::whole(unknown, last)).await?;
             }
-            let lease = match self.derivations.ask(start, self.clock.now()).await.ok()? {
-                Grant::Page(page) => return Some(Ok(page)),
-                Grant::Lease(lease) => lease,
-            };
-            let history = self.clone();
-            let turn = move || {
-                let generation = history.generation();
-                let page = history.derive(span)?;
-                Ok(page.inspect(|page| history.share(lease, page, generation)))
-            };
-            let derived = self.supervisor.blocking("journal on disk", turn).await.ok()?;
-            if let Some(derived) = derived.transpose() {
-                return Some(derived);
-            }
+            return Some(Ok(Page::default()));
         }
+        if let Some(derived) = self.derived_page(span).await?.transpose() {
+            return Some(derived);
+        }
+        drop(turn);
         if let Some(bytes) = self.lacks_room(start) {
             return Some(Err(ReplayError::NoRoom { bytes }));
         }
@@ -436,6 +431,25 @@ impl History {
                 self.supervisor.blocking("journal on disk", turn).await.ok()
             }
         }
+    }
+
+    /// Waits for a turn, and reads a page with the outline if that has what it needs. `None` when the node stops.
+    async fn derived_page(&self, span: Span) -> Option<Result<Option<Page>, ReplayError>> {
+        let start = span.start;
+        if !self.journal.outline().covers(start) || !reaches(&self.log, &self.catalogue, start) {
+            return Some(Ok(None));
+        }
+        let lease = match self.derivations.ask(start, self.clock.now()).await.ok()? {
+            Grant::Page(page) => return Some(Ok(Some(page))),
+            Grant::Lease(lease) => lease,
+        };
+        let history = self.clone();
+        let turn = move || {
+            let generation = history.generation();
+            let page = history.derive(span)?;
+            Ok(page.inspect(|page| history.share(lease, page, generation)))
+        };
+        self.supervisor.blocking("journal on disk", turn).await.ok()
     }
 
     /// Records the summary of a new page, and passes the page to the readers that wait for it. Takes milliseconds.
