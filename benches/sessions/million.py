@@ -85,10 +85,13 @@ class Trial:
             f"peak {listed(list(cluster.peak_mib.values()), 0)} MiB"
         )
 
+    def await_devices(self) -> None:
+        wait("the devices have caught up", lambda: self.cluster.total("sessions_behind") == 0, TIMEOUT)
+
     def connect_devices(self) -> None:
         began, were_away = time.monotonic(), not self.cluster.online
         self.cluster.connect_devices(self.options.connected, self.fleet.principal(0))
-        wait("the devices have caught up", lambda: self.cluster.total("sessions_behind") == 0, TIMEOUT)
+        self.await_devices()
         if were_away:
             say(f"  the devices have connected and caught up in {time.monotonic() - began:.0f} s")
         self.cluster.await_idle()
@@ -250,6 +253,21 @@ class Trial:
         assert arrived == len(numbers), f"only {arrived} of {len(numbers)} messages have arrived"
         return f"{arrived} of {len(numbers)} messages have arrived; the cluster was ready after {seconds:.1f} s"
 
+    def crowd(self) -> str:
+        """The time until --connected devices that have slept since `fill` have caught up, after a kill of all nodes."""
+        cluster = self.cluster
+        cluster.disconnect_devices()
+        cluster.kill()
+        cluster.revive()
+        began = time.monotonic()
+        numbers = self.fleet.numbers[: self.options.connected]
+        cluster.online = in_parallel(lambda n: cluster.log_in(n, f"absent-{n}", self.fleet.principal(n)), numbers)
+        assert all(device.connack.present for device in cluster.online), "a session is missing"
+        self.await_devices()
+        seconds = time.monotonic() - began
+        cluster.disconnect_devices()
+        return f"{len(numbers)} devices have caught up in {seconds:.0f} s"
+
     def expiry(self) -> str:
         """The longest write while half the sessions expire together. Run `fill` again before other rows."""
         cluster, count = self.cluster, len(self.fleet.numbers)
@@ -275,7 +293,7 @@ ROWS: dict[str, Callable[[Trial], str]] = {
     row.__name__: row
     for row in (
         *(Trial.earlier_restart, Trial.baseline_kill, Trial.baseline_writes, Trial.fill, Trial.quiet, Trial.writes),
-        *(Trial.roles, Trial.snapshot, Trial.kill, Trial.restart, Trial.sleepers, Trial.expiry),
+        *(Trial.roles, Trial.snapshot, Trial.kill, Trial.restart, Trial.sleepers, Trial.crowd, Trial.expiry),
     )
 }
 
