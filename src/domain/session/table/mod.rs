@@ -65,6 +65,13 @@ pub struct SessionTable {
     backlog: Backlog,
 }
 
+/// The keys of the sessions of a snapshot in the orders by expiry and by client identifier.
+#[derive(Debug, Default)]
+pub(crate) struct RestoredKeys {
+    of_expiry: Vec<(u64, SessionId)>,
+    of_client: Vec<(u64, u64, SessionId)>,
+}
+
 impl SessionTable {
     /// A table with lower limits.
     #[cfg(test)]
@@ -326,12 +333,32 @@ impl SessionTable {
 
     /// Adds a session; there is none of its identifier.
     pub(crate) fn insert(&mut self, session: Session) {
+        self.index(&session);
+        self.by_client.extend(client_key(&session));
+        self.insert_unordered(session);
+    }
+
+    /// As [`Self::insert`] for a session of a snapshot. Its keys wait in `keys` for [`Self::restore_keys`].
+    pub(crate) fn restore(&mut self, session: Session, keys: &mut RestoredKeys) {
+        match session.expires_at_ms() {
+            Some(at_ms) => keys.of_expiry.push((at_ms, session.id)),
+            None => self.index(&session),
+        }
+        keys.of_client.extend(client_key(&session));
+        self.insert_unordered(session);
+    }
+
+    /// Adds the keys in their order. In that of the sessions, nearly each one would miss the processor's cache at every level of a tree.
+    pub(crate) fn restore_keys(&mut self, mut keys: RestoredKeys) {
+        keys.of_expiry.sort_unstable();
+        keys.of_client.sort_unstable();
+        self.by_expiry.extend(keys.of_expiry);
+        self.by_client.extend(keys.of_client);
+    }
+
+    fn insert_unordered(&mut self, session: Session) {
         for item in session.items() {
             self.sum.add(item);
-        }
-        self.index(&session);
-        if let Some(key) = client_key(&session) {
-            self.by_client.insert(key);
         }
         if let Some(until_ms) = validity(&session) {
             self.by_validity.insert((until_ms, session.id));

@@ -25,6 +25,7 @@ use crate::machine::Machine;
 use crate::machine::keys::KeyedAnswer;
 use crate::node::feature_level::FeatureLevel;
 use crate::security::script::AnonymousPolicy;
+use crate::session::table::RestoredKeys;
 
 /// The first version with all that is known of the members.
 const WITH_MEMBERS: u8 = 3;
@@ -57,6 +58,7 @@ pub(super) struct Reader {
     /// The session whose items are being read.
     session: Option<Unfinished>,
     precedent: Precedent,
+    session_keys: RestoredKeys,
     messaging: UnfinishedMessaging,
     security: UnfinishedSecurity,
     end: Option<End>,
@@ -101,6 +103,7 @@ impl Reader {
     pub(super) fn finish(self) -> Result<Machine, RestoreError> {
         let end = self.end.ok_or(RestoreError::NoEnd)?;
         let mut machine = self.machine;
+        machine.sessions.restore_keys(self.session_keys);
         machine.configuration.restore_security(self.security.finish()?);
         machine.views.restore_rights(machine.configuration.security());
         machine.views.set_reference_bytes(machine.topics.reference_bytes());

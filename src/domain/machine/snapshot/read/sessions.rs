@@ -152,7 +152,7 @@ impl Reader {
             });
         }
         self.precedent.selections = Arc::clone(session.selections());
-        self.machine.sessions.insert(session);
+        self.machine.sessions.restore(session, &mut self.session_keys);
         Ok(())
     }
 
