@@ -273,7 +273,7 @@ class Trial:
         cluster, count = self.cluster, len(self.fleet.numbers)
         self.connect_devices()
         # Each device returns once, and leaves with the Session Expiry Interval that ends at the common time.
-        seconds = self.options.expire_in or int(1.15 * self.figures["fill"]) + 10
+        seconds = self.options.expire_in or int(2.2 * self.figures["fill"]) + 10
         due = time.monotonic() + seconds
         cluster.visit(self.options.program, self.fleet, self.fleet.numbers, f"--expire-in={seconds}")
         say(f"  {count} sessions expire in {due - time.monotonic():.0f} s")
