@@ -13,8 +13,10 @@ use quorate_domain::outcome::Outcome;
 use quorate_domain::session::record::Session;
 use quorate_runtime::telemetry::metrics;
 
+/// The sessions that one command ends. A client's write may wait for two such commands.
+const EXPIRED_PAGE: usize = PAGE_ITEMS_MAX / 4;
 /// The sessions that expire at one check, so that the end of a whole fleet does not delay the leader's other duties.
-const EXPIRED_MAX: usize = 8 * PAGE_ITEMS_MAX;
+const EXPIRED_MAX: usize = 8 * EXPIRED_PAGE;
 
 /// The first `most` of the items that are there. Other tasks run meanwhile, because many may be missing.
 async fn first_of<T>(most: usize, items: impl Iterator<Item = Option<T>>) -> Vec<T> {
@@ -92,7 +94,7 @@ impl ClusterDuties {
                         .is_some_and(|it| it <= now_ms)
                 };
                 left.retain(|id| is_expired(*id));
-                let page: Vec<_> = left.iter().copied().take(PAGE_ITEMS_MAX).collect();
+                let page: Vec<_> = left.iter().copied().take(EXPIRED_PAGE).collect();
                 (page, machine.sessions().has_ended_members())
             };
             if sessions.is_empty() && !has_ended_members {
