@@ -101,7 +101,10 @@ async fn what_was_purged_is_gone_and_the_rest_is_read_from_a_snapshot() {
     let mut writer = Writer::open(&node, 7).await;
     let topic = writer.add_topic("indexed").await;
     let mut sent = Vec::new();
-    while node.remembers(Position::START) {
+    // The oldest snapshot may be very recent at the purge, so further values push it out of the ring.
+    let mut after_purge = 0;
+    while after_purge <= 200 {
+        after_purge += usize::from(!node.remembers(Position::START));
         let value = sent.len() as u64 + 1;
         let (_, index) = writer.ask(&update(topic, value)).await;
         sent.push(Position { index, ordinal: 0 });
