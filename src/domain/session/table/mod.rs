@@ -65,7 +65,7 @@ pub struct SessionTable {
     backlog: Backlog,
 }
 
-/// The keys of the sessions of a snapshot in the orders by expiry and by client identifier.
+/// The keys of a snapshot's sessions for the indexes by expiry and by client identifier.
 #[derive(Debug, Default)]
 pub(crate) struct RestoredKeys {
     of_expiry: Vec<(u64, SessionId)>,
@@ -348,7 +348,7 @@ impl SessionTable {
         self.insert_unordered(session);
     }
 
-    /// Adds the keys in their order. In that of the sessions, nearly each one would miss the processor's cache at every level of a tree.
+    /// Indexes the restored sessions. The keys are sorted first, because random insertions into a large tree miss the CPU cache.
     pub(crate) fn restore_keys(&mut self, mut keys: RestoredKeys) {
         keys.of_expiry.sort_unstable();
         keys.of_client.sort_unstable();

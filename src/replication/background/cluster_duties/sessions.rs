@@ -13,7 +13,7 @@ use quorate_domain::outcome::Outcome;
 use quorate_domain::session::record::Session;
 use quorate_runtime::telemetry::metrics;
 
-/// The sessions that one command ends. A client's write may wait for two such commands.
+/// The sessions that one command ends. The page is small, because the writes of clients wait behind it.
 const EXPIRED_PAGE: usize = PAGE_ITEMS_MAX / 4;
 /// The sessions that expire at one check, so that the end of a whole fleet does not delay the leader's other duties.
 const EXPIRED_MAX: usize = 8 * EXPIRED_PAGE;
