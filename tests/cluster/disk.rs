@@ -263,17 +263,9 @@ async fn a_stop_is_not_safe_while_another_voter_cannot_flush() {
     until("it is safe again", || host.is_safe_to_stop()).await;
     // The leader, because its state does not show it: the others acknowledge its entries.
     let leader = scenario.cluster.node(&scenario.leader).clone();
-    let held = loop {
-        // This may hold the flush of another file than the log.
-        let held = scenario.cluster.disks[&scenario.leader].hold(DiskOperation::Sync);
-        let next = Some(leader.log().next_index());
-        scenario.writer.send(&update(scenario.topic, 2)).await;
-        let is_stalled = || leader.disk_trouble().is_some();
-        until("it flushes or stalls", || is_stalled() || leader.log().durable() >= next).await;
-        if is_stalled() {
-            break held;
-        }
-    };
+    let held = scenario.cluster.disks[&scenario.leader].hold_flush_in("log");
+    scenario.writer.send(&update(scenario.topic, 2)).await;
+    until("it stalls", || leader.disk_trouble().is_some()).await;
     until("the stalled flush counts", || says(&format!("; {} ", scenario.leader))).await;
     drop(held);
     until("it is safe at last", || host.is_safe_to_stop()).await;

@@ -51,7 +51,28 @@ struct Faults {
     free: Option<u64>,
     fills: Option<Fill>,
     flips: Vec<Flip>,
-    held: Option<(DiskOperation, SyncSender<()>, Receiver<()>)>,
+    held: Option<(DiskOperation, Holding)>,
+    /// The end of a folder's path, and the hold on the next flush in that folder.
+    held_flush: Option<(PathBuf, Holding)>,
+}
+
+/// The disk's side of a [`HeldCall`].
+#[derive(Debug)]
+struct Holding {
+    begins: SyncSender<()>,
+    dropped: Receiver<()>,
+}
+
+impl Holding {
+    fn new() -> (Self, HeldCall) {
+        let ((begins, begun), (until, dropped)) = (mpsc::sync_channel(1), mpsc::sync_channel(1));
+        (Self { begins, dropped }, HeldCall { begun, _until: until })
+    }
+
+    fn wait(self) {
+        let _nobody_waits = self.begins.send(());
+        let _is_dropped = self.dropped.recv();
+    }
 }
 
 #[derive(Debug)]
@@ -144,9 +165,18 @@ impl FaultyDisk {
     /// The next call of `operation` waits until the result is dropped.
     #[must_use]
     pub fn hold(&self, operation: DiskOperation) -> HeldCall {
-        let ((begins, begun), (until, dropped)) = (mpsc::sync_channel(1), mpsc::sync_channel(1));
-        self.lock().held = Some((operation, begins, dropped));
-        HeldCall { begun, _until: until }
+        let (holding, call) = Holding::new();
+        self.lock().held = Some((operation, holding));
+        call
+    }
+
+    /// The next flush of a file in a folder whose path ends with `folder` waits until the result is dropped. Flushes of
+    /// other files continue, so that background work cannot take its place.
+    #[must_use]
+    pub fn hold_flush_in(&self, folder: &str) -> HeldCall {
+        let (holding, call) = Holding::new();
+        self.lock().held_flush = Some((folder.into(), holding));
+        call
     }
 
     /// How often `operation` has been called.
@@ -162,9 +192,8 @@ impl FaultyDisk {
     /// `None` for a normal call.
     fn call(&self, operation: DiskOperation, takes_space: bool) -> io::Result<Option<FaultKind>> {
         let held = self.lock().held.take_if(|(held, ..)| *held == operation);
-        if let Some((_, begins, dropped)) = held {
-            let _nobody_waits = begins.send(());
-            let _is_dropped = dropped.recv();
+        if let Some((_, holding)) = held {
+            holding.wait();
         }
         let mut faults = self.lock();
         let count = faults.calls.entry(operation).or_default();
@@ -288,6 +317,11 @@ impl DiskFile for FaultyFile {
         };
         if self.disk.lock().failing_flush.take_if(is_due).is_some() {
             return Err(rustix::io::Errno::IO.into());
+        }
+        let is_in = |folder: &Path| self.path.parent().is_some_and(|it| it.ends_with(folder));
+        let held = self.disk.lock().held_flush.take_if(|(folder, _)| is_in(folder));
+        if let Some((_, holding)) = held {
+            holding.wait();
         }
         match self.disk.call(DiskOperation::Sync, false)? {
             Some(_) => Ok(()),

@@ -11,7 +11,6 @@ use quorate::client::{
 };
 use quorate::domain::topic::specification::TopicType;
 use quorate::protocol::read::Fetch;
-use quorate_storage::DiskOperation;
 use quorate_storage::disk::{FaultyDisk, RealDisk};
 
 use super::{Gateways, soon};
@@ -223,7 +222,7 @@ async fn a_change_is_void_if_the_right_to_it_was_revoked_before_it_in_the_log() 
     let sessions = [operator.session()];
 
     // While this is being flushed the node still knows the former roles, and what follows waits.
-    let flush = disk.hold(DiskOperation::Sync);
+    let flush = disk.hold_flush_in("log");
     let mut revoking = std::pin::pin!(admin.control_sessions(&sessions, &revoke));
     assert!(tokio::time::timeout(Duration::from_millis(200), &mut revoking).await.is_err());
     assert!(flush.has_begun());
@@ -313,7 +312,7 @@ async fn nothing_that_follows_a_revocation_in_the_log_is_delivered() {
         };
 
         // All of it waits for one flush, and is applied at once.
-        let flush = disk.hold(DiskOperation::Sync);
+        let flush = disk.hold_flush_in("log");
         let turn = |number: u64| tokio::time::sleep(Duration::from_millis(number * 150));
         let set = |number, path, value| {
             let admin = &admin;

@@ -23,7 +23,6 @@ use quorate::replica::{NumberedCommand, SessionProposer};
 use quorate::transport::profile::EndpointRole;
 use quorate::transport::tls::{ANY_NODE, ClientTls};
 use quorate::transport::{Connection, Endpoint, FrameReceiver, FrameSender};
-use quorate_storage::DiskOperation;
 use tokio::sync::mpsc;
 
 use super::disk::{TOPIC, one};
@@ -169,7 +168,7 @@ async fn a_first_write_succeeds_in_the_entry_that_opens_its_session() {
     let add = Command::AddTopic(AddTopic { path: path(TOPIC), specification });
     soon(admin.add_topic("weather/other", TopicType::Int64)).await.unwrap();
     Permitted::open_in_cluster(&cluster, 8, "TOPIC_CONTROL").await;
-    let flush = disk.hold(DiskOperation::Sync);
+    let flush = disk.hold_flush_in("local/log");
     let _earlier = Permitted::attach(&cluster, SessionId(7)).await;
     assert!(flush.has_begun());
     let mut writer = Permitted::attach(&cluster, SessionId(8)).await;
@@ -201,7 +200,7 @@ async fn an_owner_does_not_set_the_topic_that_replaces_its_own_before_its_value_
         Command::AddTopic(AddTopic { path: path(at), specification })
     };
     // While this is being flushed the others wait, and the node still knows the former topic.
-    let flush = disk.hold(DiskOperation::Sync);
+    let flush = disk.hold_flush_in("local/log");
     writer.send(&add("weather/other"));
     assert!(flush.has_begun());
     writer.send(&Command::RemoveTopics(RemoveTopics { selector: format!(">{TOPIC}"), from: None }));

@@ -6,7 +6,6 @@ mod transactions;
 use std::time::Duration;
 
 use quorate::client::{ScriptOptions, Value};
-use quorate_storage::DiskOperation;
 use serde_json::{Value as Json, json};
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
@@ -216,15 +215,15 @@ async fn a_page_begins_anew_if_its_session_tree_changes_between_its_opening_and_
         }
     };
     let before = status().applied;
-    let opening = node.disk.hold(DiskOperation::Sync);
+    let opening = node.disk.hold_flush_in("log");
     let mut stream = web.send(&format!("GET /v1/events?{after}"), &[ADMIN], "").await;
     assert!(opening.has_begun());
     let ordering = async {
         soon(two_wait_after(before)).await;
-        let mapping = node.disk.hold(DiskOperation::Sync);
+        let mapping = node.disk.hold_flush_in("log");
         drop(opening);
         assert!(mapping.has_begun());
-        // The selection waits behind the mapping, unless the first flush was another one.
+        // The selection waits behind the mapping, unless the first flush was of another entry.
         let _other = tokio::time::timeout(Duration::from_secs(1), two_wait_after(before + 1)).await;
         drop(mapping);
     };
