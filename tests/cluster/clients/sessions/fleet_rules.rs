@@ -53,6 +53,8 @@ async fn connected_sessions_have_new_roles_at_the_answer_and_another_leader_does
 
     apply(r#"assign roles "fleet" ["NEW"]"#).await.unwrap();
     assert_eq!(count(&node.view(), "OLD")[0], 0);
+    // The load may have made this node the leader, and a handle would keep its port from the next run.
+    drop(node);
     let leader = cluster.leader().await;
     gateways.close(&leader).await;
     cluster.stop(&leader).await;
