@@ -1,5 +1,7 @@
 //! A change of the rules that reaches more sessions than one command can.
 
+use std::time::Duration;
+
 use futures::StreamExt as _;
 use quorate::client::{ErrorCode, ScriptOptions};
 use quorate::domain::command::{Command, DetachSession, OpenSession};
@@ -72,7 +74,10 @@ async fn connected_sessions_have_new_roles_at_the_answer_and_another_leader_does
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_script_that_would_interrupt_readers_is_refused_and_its_two_halves_are_not() {
-    let mut cluster = TestCluster::three().await;
+    let mut cluster = TestCluster::new(3, &["n1", "n2", "n3"]);
+    // The leader would detach the fleet if the load kept its host from answering for two seconds.
+    cluster.timing.node_lost_timeout = Duration::from_secs(60);
+    cluster.start_all().await;
     cluster.settle().await;
     let mut gateways = Gateways::open(&cluster);
     let follower = cluster.follower().await;
