@@ -49,6 +49,8 @@ async fn the_sessions_of_a_failed_node_stay_while_their_clients_return() {
     until("the clients are lost", || absent() == 22).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     join_all((1..=20).map(resume)).await;
+    // The login must hold the other sessions until the leader has applied these returns too.
+    cluster.settle().await;
     drop(waiting);
     tokio::time::sleep(Duration::from_secs(1)).await;
     resume(21).await;
