@@ -324,8 +324,17 @@ async fn usage_names_the_session_that_writes_most() {
             writer.set("a", Value::String(&format!("{number:500}"))).await.unwrap();
         }
     };
+    // One slow flush can outlast a sample, which then has no writer.
+    let sampling = async {
+        loop {
+            let usage = operator.usage().await.unwrap();
+            if usage.contains("session_updates_per_second") {
+                return usage;
+            }
+        }
+    };
     let usage = tokio::select! {
-        usage = operator.usage() => usage.unwrap(),
+        usage = soon(sampling) => usage,
         () = writing => unreachable!(),
     };
     let rows: Vec<serde_json::Value> = serde_json::from_str(&usage).unwrap();
