@@ -23,7 +23,7 @@ use self::batch::{Base, Batch, BlockItems};
 use self::matching::{GroupId, SubscriberIndex};
 use self::outbox::Outbox;
 use self::session_queue::{Pushed, ReadOrder};
-use self::wake_queue::WakeQueue;
+use self::wake_queue::{LARGE_ABOVE, WakeQueue};
 use crate::delivery::interest::Interest;
 use crate::delivery::journal_cursor::revocation::Concerned;
 use quorate_domain::effect::{ChangedSession, Effect};
@@ -184,7 +184,7 @@ impl Fanout {
     pub fn fan_out(&mut self, block: &Arc<Block>, now_us: u64) -> Changes {
         self.mark += block.bytes as u64;
         for concerned in block.events.iter().filter_map(|event| Concerned::by(&event.effect)) {
-            self.send_to_journal(concerned, block.entry);
+            self.send_to_journal(concerned, block.entry, now_us);
         }
         // Before the selection, which forgets the topics that the block removes.
         let bases = self.take_bases(block);
@@ -228,7 +228,7 @@ impl Fanout {
     }
 
     /// Members whose access the block of `entry` may change read it from the journal, where that is checked.
-    fn send_to_journal(&mut self, concerned: Concerned, entry: u64) {
+    fn send_to_journal(&mut self, concerned: Concerned, entry: u64, now_us: u64) {
         let places = match concerned {
             Concerned::All => self.places.range(..),
             Concerned::One(session) => self.places.range((session, 0)..=(session, usize::MAX)),
@@ -236,10 +236,15 @@ impl Fanout {
         let members = places.filter_map(|(_, (group, place))| self.groups.get(group)?.get(*place));
         let unread = members.filter(|member| member.live_after < entry);
         let outboxes: Vec<_> = unread.map(|member| Arc::clone(&member.outbox)).collect();
+        let is_large = outboxes.len() > LARGE_ABOVE;
         for outbox in outboxes {
             self.leave(&outbox);
             outbox.lock().read_from_journal(entry);
-            outbox.wake();
+            if is_large {
+                self.wake_queue.push(&outbox, now_us);
+            } else {
+                outbox.wake();
+            }
         }
     }
 

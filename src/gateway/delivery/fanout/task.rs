@@ -6,14 +6,37 @@
 use std::sync::Arc;
 
 use super::Changes;
+use super::wake_queue::Rounds;
 use crate::context::GatewayContext;
 use crate::log::Log;
-use quorate_domain::id::Position;
+use quorate_domain::id::{Position, SessionId};
 use quorate_replication::log_state::Read;
 use quorate_runtime::supervisor::StopSignal;
 
 /// Blocks fanned out before other tasks of the thread run.
 const BLOCKS_PER_TURN: usize = 64;
+
+/// Announces changes of the rules to the connections of this node, a few in each round, so that a large fleet does not delay
+/// the writes of others. A connection that has a request meanwhile does not wait for its turn.
+#[derive(Debug, Default)]
+struct Announcements {
+    rounds: Rounds<SessionId>,
+    /// The count of changes when the present pass began.
+    changes: u64,
+}
+
+impl Announcements {
+    /// False if all connections know of all changes.
+    fn announce_round(&mut self, context: &GatewayContext) -> bool {
+        let registry = &context.registry;
+        let changes = registry.changes_of_rules();
+        if self.rounds.waiting.is_empty() && self.changes != changes {
+            self.changes = changes;
+            self.rounds.waiting = registry.connected();
+        }
+        self.rounds.run(|| context.uptime.now_us(), |session| registry.selected(session))
+    }
+}
 
 /// Runs until `stop`.
 pub(crate) async fn run(
@@ -26,8 +49,11 @@ pub(crate) async fn run(
     let (fanout, journal) = (delivery.fanout_of(worker), delivery.journal());
     let (mut applied, mut milestones) = (journal.applied(), journal.milestones());
     let is_first = worker == 0;
+    let mut announcements = (log == Log::Cluster && is_first).then(Announcements::default);
     loop {
-        let is_waking = fanout.lock().wake_queue.wake_round(|| context.uptime.now_us());
+        let is_announcing = announcements.as_mut().is_some_and(|it| it.announce_round(&context));
+        let is_waking =
+            fanout.lock().wake_queue.wake_round(|| context.uptime.now_us()) || is_announcing;
         if !is_first && !is_waking && fanout.lock().pause_if_empty() {
             tokio::select! {
                 () = stop.stopped() => return,
@@ -92,6 +118,6 @@ fn pass_on(context: &GatewayContext, changes: Changes) {
         context.registry.selected(session);
     }
     if changes.configuration {
-        context.registry.all_may_have_changed();
+        context.registry.count_change_of_rules();
     }
 }

@@ -235,3 +235,15 @@ fn a_large_fan_out_wakes_its_sessions_in_rounds_and_a_bystander_at_once() {
         .map(|now_us| (fanout.wake_queue.wake_round(|| now_us), woken(&crowd)));
     assert_eq!(rounds, [(true, 128), (true, 128), (true, 500), (true, 344), (false, 0)]);
 }
+
+#[test]
+fn a_change_of_the_rules_wakes_a_fleet_in_rounds() {
+    use futures::FutureExt as _;
+    let mut fanout = Fanout::new(0);
+    let fleet: Vec<_> = (0..1_100).map(|_| joined(&mut fanout, &Arc::default())).collect();
+    fanout.fan_out(&block_of(1, vec![Effect::Configuration]), 1);
+    let woken = || fleet.iter().filter_map(|it| it.woken().now_or_never()).count();
+    assert_eq!((fanout.live(), woken()), (0, 0));
+    let rounds = [0, 900_000].map(|now_us| (fanout.wake_queue.wake_round(|| now_us), woken()));
+    assert_eq!(rounds, [(true, 128), (true, 972)]);
+}

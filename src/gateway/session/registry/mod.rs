@@ -53,6 +53,7 @@ pub struct Registry {
     calls: PendingCalls<SessionCall, CallAnswer>,
     /// The number of the next call.
     next_call: AtomicU64,
+    changes_of_rules: AtomicU64,
     /// Starts the task that spreads sessions over the members.
     pub(crate) rebalancing: Once,
     pub(crate) disconnections: Disconnections,
@@ -126,6 +127,7 @@ impl Registry {
             calls: PendingCalls::default(),
             // A client may answer a call of another node or an earlier start. JavaScript reads 53 bits.
             next_call: AtomicU64::new(quorate_runtime::entropy::number().unwrap_or(1) >> 12),
+            changes_of_rules: AtomicU64::new(0),
             rebalancing: Once::new(),
             disconnections: Disconnections::default(),
         }
@@ -339,9 +341,18 @@ impl Registry {
         }
     }
 
-    /// What sessions may do may have changed.
-    pub(crate) fn all_may_have_changed(&self) {
-        self.lock().values().for_each(Entry::record_changed);
+    /// What sessions may do may have changed. This wakes no connection.
+    pub(crate) fn count_change_of_rules(&self) {
+        self.changes_of_rules.fetch_add(1, Ordering::Release);
+    }
+
+    /// A connection compares this count before each request, so that it never uses rights that the node knows to be outdated.
+    pub(crate) fn changes_of_rules(&self) -> u64 {
+        self.changes_of_rules.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn connected<T: FromIterator<SessionId>>(&self) -> T {
+        self.lock().keys().copied().collect()
     }
 
     /// A session that waited for a lock holds it now.

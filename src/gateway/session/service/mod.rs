@@ -73,6 +73,8 @@ pub struct Session {
     session: SessionId,
     epoch: u32,
     rights: Arc<Rights>,
+    /// The registry's count of changes of the rules when the rights were read.
+    changes_of_rules: u64,
     /// Topics that it may update by these rights, where they depend on the path.
     permitted: HashSet<TopicId>,
     /// The cluster's feature level when the session last looked.
@@ -152,6 +154,7 @@ impl Session {
             session,
             epoch,
             rights,
+            changes_of_rules: 0,
             permitted: HashSet::default(),
             feature_level: FeatureLevel::SERVED,
             principal,
@@ -230,6 +233,11 @@ impl Session {
         out: &mut Vec<Response>,
     ) -> Result<(), End> {
         self.note_activity(&event);
+        let uses_rights = matches!(event, SessionEvent::Request { .. } | SessionEvent::Read { .. });
+        if uses_rights && self.changes_of_rules != self.context.registry.changes_of_rules() {
+            self.submit(out);
+            self.read_record(out);
+        }
         match event {
             SessionEvent::Request { request, command } => {
                 self.activity().commands.add(1);
@@ -356,6 +364,7 @@ impl Session {
     /// Takes on what others may have changed: the roles, the delivery and the selections that the session has
     /// in the newest state.
     fn read_record(&mut self, out: &mut Vec<Response>) {
+        self.changes_of_rules = self.context.registry.changes_of_rules();
         let view = self.context.replication.shared_view();
         let Some(record) = view.session(self.session) else { return };
         self.rights = self.context.credentials.rights.of(&view, record);
