@@ -30,11 +30,14 @@ impl Allowance {
     fn admits_service(self, demand: Demand) -> bool {
         let part = self.room_bytes / 64;
         let open = if self.is_opening { 56 } else { 57 };
-        let beyond = if self.class == ClientClass::Administrator { 1 } else { 2 };
+        // The sites of a fleet can each have a stored principal, so a backend is small only with a few sessions.
+        let (beyond, small) = match self.class {
+            ClientClass::Administrator => (1, (part / 8).max(SMALL_SESSION_BYTES_MAX as u64)),
+            _ => (2, EXEMPT_BYTES_MAX as u64),
+        };
         let most = self.room_bytes.saturating_add(self.reserve_bytes / beyond);
-        let is_small = demand.own <= (part / 8).max(SMALL_SESSION_BYTES_MAX as u64);
         FairShare::new(open * part, part).admits(self.class, demand)
-            || is_small && demand.total <= most
+            || demand.own <= small && demand.total <= most
     }
 }
 

@@ -129,6 +129,18 @@ fn a_fleet_with_one_principal_fills_the_memory_and_leaves_room_for_others() {
 }
 
 #[test]
+fn a_fleet_with_a_principal_for_each_site_leaves_room_for_queued_messages() {
+    let mut public = Public::new();
+    let limit = 64 << 20;
+    public.limit_state(limit);
+    for site in (0..600).cycle() {
+        let Ok(session) = public.open(&format!("app:site{site}"), "TOPIC_CONTROL") else { break };
+        public.detach(session);
+    }
+    assert!((limit / 100 * 81..limit / 100 * 85).contains(&public.0.machine.state_bytes()));
+}
+
+#[test]
 fn a_role_limits_each_identity_also_after_a_snapshot_but_no_administrator() {
     let rule = r#"limit each identity with role "CLIENT" to 2 sessions 16 KiB"#;
     assert_eq!(
