@@ -287,6 +287,7 @@ impl JournalReader {
             let next = self.history.next_wanted(keys.as_deref(), start + 1);
             let is_exploring = keys.is_some()
                 && !self.history.is_summarised(start)
+                && start >= self.history.summaries.dropped_until(self.history.generation())
                 && self.history.journal.outline().covers(start);
             if !self.make(Span { start, next, last: oldest, is_exploring }).await {
                 return false;

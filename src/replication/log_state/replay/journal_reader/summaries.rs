@@ -65,6 +65,8 @@ struct Known {
     summaries: Arc<BTreeMap<u64, Arc<Summary>>>,
     /// Summaries of an earlier generation may describe the events of a wrong state.
     generation: u64,
+    /// The end of the newest summary that was dropped for lack of memory.
+    dropped_until: u64,
 }
 
 impl Summaries {
@@ -110,11 +112,18 @@ impl Summaries {
             new = merged;
         }
         summaries.insert(new.entries.start, Arc::new(new));
-        shrink(&mut summaries, self.sessions.load(Ordering::Relaxed), budget);
+        let dropped_until = shrink(&mut summaries, self.sessions.load(Ordering::Relaxed), budget);
+        let dropped_until = dropped_until.max(self.dropped_until(generation));
         let mut known = self.lock();
         if known.generation <= generation {
-            *known = Known { summaries: Arc::new(summaries), generation };
+            *known = Known { summaries: Arc::new(summaries), generation, dropped_until };
         }
+    }
+
+    /// A new summary of the entries before this one would not stay.
+    pub(super) fn dropped_until(&self, generation: u64) -> u64 {
+        let known = self.lock();
+        if known.generation == generation { known.dropped_until } else { 0 }
     }
 
     fn of_generation(&self, generation: u64) -> Arc<BTreeMap<u64, Arc<Summary>>> {
@@ -132,12 +141,17 @@ fn covering(summaries: &BTreeMap<u64, Arc<Summary>>, entry: u64) -> Option<&Arc<
     summary.entries.contains(&entry).then_some(summary)
 }
 
-/// Thins out or drops the oldest summaries until all fit into their memory.
-fn shrink(summaries: &mut BTreeMap<u64, Arc<Summary>>, sessions: u64, budget: &ReaderBudget) {
+/// Thins out or drops the oldest summaries until all fit into their memory. Returns the end of the last one that it dropped, or 0.
+fn shrink(
+    summaries: &mut BTreeMap<u64, Arc<Summary>>,
+    sessions: u64,
+    budget: &ReaderBudget,
+) -> u64 {
     let bytes_max =
         (SUMMARIES_BYTES_MAX + sessions * SUMMARY_BYTES_PER_SESSION).min(budget.limit() / 8);
     // The oldest summary is sorted again whenever it absorbs a neighbour, so it does not grow with the sessions.
     let oldest_bytes_max = bytes_max.min(SUMMARIES_BYTES_MAX) / 2;
+    let mut dropped_until = 0;
     while summaries.values().map(|summary| summary.bytes()).sum::<u64>() > bytes_max
         && let Some((first, oldest)) = summaries.pop_first()
     {
@@ -146,8 +160,11 @@ fn shrink(summaries: &mut BTreeMap<u64, Arc<Summary>>, sessions: u64, budget: &R
         if let Some(merged) = merged.filter(|merged| merged.bytes() <= oldest_bytes_max) {
             summaries.remove(&oldest.entries.end);
             summaries.insert(first, Arc::new(merged));
+        } else {
+            dropped_until = oldest.entries.end;
         }
     }
+    dropped_until
 }
 
 impl Summary {
@@ -237,8 +254,10 @@ mod tests {
                 (entry, Arc::new(Summary::new(entry..entry + 1, postings.collect(), &budget)))
             };
             let mut summaries = (0..56).map(of_entry).collect();
-            shrink(&mut summaries, sessions, &budget);
-            summaries.into_keys().next()
+            let dropped_until = shrink(&mut summaries, sessions, &budget);
+            let first = summaries.into_keys().next();
+            assert_eq!(first, Some(dropped_until));
+            first
         };
         assert!(first_kept(0) > Some(0));
         assert_eq!(first_kept(200_000), Some(0));
