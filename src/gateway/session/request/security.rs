@@ -15,6 +15,7 @@ use crate::session::request::reads::configure::{
 };
 use crate::session::request::reads::{Reader, refused};
 use quorate_domain::command::{ChangeSecurity, Command, RecordAudit};
+use quorate_domain::id::Index;
 use quorate_domain::limits;
 use quorate_domain::machine::Machine;
 use quorate_domain::outcome::{Outcome, Rejection};
@@ -108,7 +109,10 @@ async fn change_by(
     let (store, must_exist) = (view.configuration().security().store(), *id != 0 || *check);
     find_tokens(&mut script, store, must_exist).map_err(|error| invalid(&error))?;
     prepare(context, &mut script, store, *check).await?;
+    let applied = Index::new(view.applied(), u16::MAX);
     drop(view);
+    // The script may withdraw a role that an earlier one has replaced. A revocation must not wait for long, though.
+    let _may_be_behind = await_connected_sessions(context, applied, patience / 2).await;
     for _ in 0..ATTEMPTS_MAX {
         let view = context.replication.view();
         // The client may have sent it twice: the first one may have been applied while passwords were hashed.
