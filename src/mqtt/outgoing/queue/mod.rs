@@ -97,8 +97,11 @@ impl Keeper {
         let journal = context.replication.journal();
         context.replication.serving().await;
         loop {
-            let work = self.update().await;
+            let view = context.replication.view();
+            let work = self.update(view.clone()).await;
             self.target = journal.applied_now();
+            // Only this state may still hold the sessions that have ended during the round, and freeing them would stall the worker.
+            let _is_stopping = context.supervisor.blocking("MQTT queue", move || drop(view)).await;
             let Some(work) = work else {
                 sleep(INTERVAL).await;
                 continue;
@@ -117,10 +120,10 @@ impl Keeper {
     }
 
     /// Runs a round if that is due here; gives its work.
-    async fn update(&mut self) -> Option<usize> {
+    async fn update(&mut self, view: Machine) -> Option<usize> {
         let context = Arc::clone(&self.context);
         let replication = &context.replication;
-        let (view, supervisor) = (replication.view(), &context.supervisor);
+        let supervisor = &context.supervisor;
         let queued_bytes = view.sessions().queue().bytes();
         metrics::mqtt_queued(queued_bytes);
         let is_able = !replication.is_quarantined() && replication.reaches_quorum();

@@ -15,8 +15,9 @@ use quorate_runtime::telemetry::metrics;
 
 /// The sessions that one command ends. The page is small, because the writes of clients wait behind it.
 const EXPIRED_PAGE: usize = PAGE_ITEMS_MAX / 4;
-/// The sessions that expire at one check, so that the end of a whole fleet does not delay the leader's other duties.
-const EXPIRED_MAX: usize = 8 * EXPIRED_PAGE;
+/// The sessions that expire at one check, so that the end of a whole fleet delays neither the leader's other duties nor
+/// the writes at its followers.
+const EXPIRED_MAX: usize = 4 * EXPIRED_PAGE;
 
 /// The first `most` of the items that are there. Other tasks run meanwhile, because many may be missing.
 async fn first_of<T>(most: usize, items: impl Iterator<Item = Option<T>>) -> Vec<T> {
