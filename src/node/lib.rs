@@ -75,6 +75,7 @@ pub struct Node {
     /// `None` if all topics are replicated.
     local: Option<LocalLog>,
     gateway: Gateway,
+    webhooks: webhooks::Webhooks,
     /// `None` without `backup.url`.
     backup: Option<archive::ContinuousBackup>,
     supervisor: Supervisor,

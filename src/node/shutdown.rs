@@ -27,12 +27,13 @@ impl Node {
     /// then on, and another node leads if one can. It continues to replicate and to vote until it stops.
     pub fn drain_when(&self, asked: impl Future<Output = ()> + Send + 'static) {
         let (gateway, replication) = (self.gateway.clone(), self.replication.clone());
+        let webhooks = self.webhooks.clone();
         self.supervisor.spawn_until_stop("drain", async move {
             tokio::select! {
                 () = asked => gateway.announce_drain(),
                 () = gateway.drain_requested() => {}
             }
-            gateway.hand_over(HAND_OVER_PATIENCE).await;
+            tokio::join!(gateway.hand_over(HAND_OVER_PATIENCE), webhooks.finish());
             gateway.stop(CLIENT_PATIENCE).await;
             replication.drain().await;
             tracing::info!(
@@ -53,8 +54,9 @@ impl Node {
         tracing::info!(event = event::NODE_STOPPING, reason, "the node is stopping");
         // A node that has to stop may be at fault, and serves nobody any longer.
         if asked.is_none() {
+            let handing_over = self.gateway.hand_over(HAND_OVER_PATIENCE);
             tokio::select! {
-                () = self.gateway.hand_over(HAND_OVER_PATIENCE) => {}
+                _ = futures::future::join(handing_over, self.webhooks.finish()) => {}
                 _ = self.supervisor.exit_requested() => {}
             }
         }

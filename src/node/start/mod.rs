@@ -24,7 +24,7 @@ use super::health::{
 };
 use super::remotes::spawn_remote_links;
 use super::shutdown::spawn_quorum_duty;
-use super::webhooks::spawn_webhooks;
+use super::webhooks::Webhooks;
 use super::{Environment, ListenAddresses, Network, Node, SimulatedNode, files};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_gateway::{self as gateway, Gateway, GatewayLimits, ListenError, Logs, NodeFigures};
@@ -191,8 +191,9 @@ pub(super) async fn build(
     let (mqtt, gateway) = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());
     gateway.show_settings(settings.to_json());
+    let webhooks = Webhooks::default();
     if directory.is_some() {
-        workers.on_worker(0, || spawn_webhooks(&gateway, &settings.dir));
+        workers.on_worker(0, || webhooks.spawn(&gateway, &settings.dir));
     }
     let serves_browsers = web_listener.is_some();
     if let Some(listener) = web_listener {
@@ -219,6 +220,7 @@ pub(super) async fn build(
         replication,
         local,
         gateway,
+        webhooks,
         backup,
         supervisor: supervisor.clone(),
         directory,

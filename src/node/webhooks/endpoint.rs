@@ -16,7 +16,9 @@ use quorate_runtime::clock::wall_time_text;
 use quorate_runtime::http_client::root_cause;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Common servers close an idle connection after two seconds or more, and a request that crosses the close would fail.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// A connection can be used again only after its response has been read. It is closed instead if the response is longer.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -30,10 +32,10 @@ pub(super) struct Endpoint {
 /// Why a receiver has not accepted a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// It has failed at this job.
-    Failed,
-    /// It takes no jobs for now, at least for this time.
-    Unavailable(Duration),
+    /// No connection was made, so the job cannot be the cause.
+    NotSent,
+    /// The job or the receiver is at fault.
+    Failed { retry_after: Option<Duration> },
     /// It wants no more jobs.
     Gone,
 }
@@ -52,7 +54,8 @@ impl Endpoint {
         url: Url,
         keys: Vec<hmac::Key>,
     ) -> Result<Self, String> {
-        let client = builder.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT).build();
+        let builder = builder.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
+        let client = builder.pool_idle_timeout(IDLE_TIMEOUT).build();
         Ok(Self { client: client.map_err(|error| root_cause(&error))?, url, keys })
     }
 
@@ -66,8 +69,8 @@ impl Endpoint {
         let r#type = if job.removed { "topic.removed" } else { "topic.published" };
         let payload =
             Payload { r#type, timestamp: wall_time_text(job.timestamp_ms), queue, data: job };
-        let body =
-            serde_json::to_vec(&payload).map_err(|error| (Fault::Failed, error.to_string()))?;
+        let failed = Fault::Failed { retry_after: None };
+        let body = serde_json::to_vec(&payload).map_err(|error| (failed, error.to_string()))?;
         let now_s = now_ms / 1_000;
         let request = self
             .client
@@ -77,8 +80,7 @@ impl Endpoint {
             .header("webhook-timestamp", now_s)
             .header("webhook-signature", self.signatures(&job.id, now_s, &body));
         let mut response = request.body(body).send().await.map_err(|error| {
-            let fault =
-                if error.is_connect() { Fault::Unavailable(Duration::ZERO) } else { Fault::Failed };
+            let fault = if error.is_connect() { Fault::NotSent } else { failed };
             (fault, root_cause(&error.without_url()))
         })?;
         let mut read_bytes = 0;
@@ -90,17 +92,12 @@ impl Endpoint {
         let fault = match response.status() {
             status if status.is_success() => return Ok(()),
             StatusCode::GONE => Fault::Gone,
-            // A proxy reports its failed connect as 502.
-            StatusCode::TOO_MANY_REQUESTS
-            | StatusCode::BAD_GATEWAY
-            | StatusCode::SERVICE_UNAVAILABLE => {
-                let asked = response
-                    .headers()
-                    .get(RETRY_AFTER)
-                    .and_then(|it| retry_after(it.to_str().ok()?, now_s));
-                Fault::Unavailable(asked.unwrap_or_default())
+            _ => {
+                let asked = response.headers().get(RETRY_AFTER);
+                Fault::Failed {
+                    retry_after: asked.and_then(|it| retry_after(it.to_str().ok()?, now_s)),
+                }
             }
-            _ => Fault::Failed,
         };
         Err((fault, format!("status {}", response.status())))
     }

@@ -4,7 +4,9 @@
 //! cluster does not call the receivers of the original.
 
 mod endpoint;
+mod evidence;
 mod file;
+mod window;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -14,7 +16,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use self::endpoint::Endpoint;
+use self::endpoint::{Endpoint, REQUEST_TIMEOUT};
 use self::file::WebhookFile;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::{Gateway, NodeFigures};
@@ -28,22 +30,44 @@ struct Webhook {
     endpoint: watch::Sender<Option<Arc<Endpoint>>>,
 }
 
-pub(crate) fn spawn_webhooks(gateway: &Gateway, dir: &Path) {
-    let context = gateway.context();
-    context.supervisor.spawn_until_stop(
-        "webhooks",
-        follow(Arc::clone(context), gateway.figures(), dir.join("webhooks")),
-    );
+/// The webhooks of a node. Each of their tasks holds a receiver of this channel.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Webhooks(watch::Sender<bool>);
+
+impl Webhooks {
+    pub(crate) fn spawn(&self, gateway: &Gateway, dir: &Path) {
+        let context = gateway.context();
+        context.supervisor.spawn_until_stop(
+            "webhooks",
+            follow(
+                Arc::clone(context),
+                gateway.figures(),
+                dir.join("webhooks"),
+                self.0.subscribe(),
+            ),
+        );
+    }
+
+    /// Takes no more jobs, and waits until the running requests have ended and their results are stored.
+    pub(crate) async fn finish(&self) {
+        self.0.send_replace(true);
+        let _ = tokio::time::timeout(REQUEST_TIMEOUT + worker::PATIENCE, self.0.closed()).await;
+    }
 }
 
-async fn follow(context: Arc<GatewayContext>, figures: NodeFigures, folder: PathBuf) {
+async fn follow(
+    context: Arc<GatewayContext>,
+    figures: NodeFigures,
+    folder: PathBuf,
+    mut stopping: watch::Receiver<bool>,
+) {
     let mut webhooks: BTreeMap<String, Webhook> = BTreeMap::new();
     loop {
         let mut former = std::mem::take(&mut webhooks);
         for queue in context.replication.view().queues().iter().filter(|it| it.options().webhook) {
             let webhook = former
                 .remove(queue.name())
-                .unwrap_or_else(|| Webhook::start(&context, queue.name()));
+                .unwrap_or_else(|| Webhook::start(&context, queue.name(), &stopping));
             webhooks.insert(queue.name().to_owned(), webhook);
         }
         drop(former);
@@ -65,16 +89,22 @@ async fn follow(context: Arc<GatewayContext>, figures: NodeFigures, folder: Path
                 .map(|(name, _)| name.clone())
                 .collect(),
         );
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::select! {
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            _ = stopping.changed() => return,
+        }
     }
 }
 
 impl Webhook {
-    fn start(context: &Arc<GatewayContext>, queue: &str) -> Self {
+    fn start(context: &Arc<GatewayContext>, queue: &str, stopping: &watch::Receiver<bool>) -> Self {
         let (endpoint, changes) = watch::channel(None);
-        context
-            .supervisor
-            .spawn("webhook", worker::run(Arc::clone(context), queue.to_owned(), changes));
+        let working = worker::run(Arc::clone(context), queue.to_owned(), changes);
+        let awaited = stopping.clone();
+        context.supervisor.spawn_until_stop("webhook", async move {
+            working.await;
+            drop(awaited);
+        });
         Self { file: None, endpoint }
     }
 

@@ -1,6 +1,5 @@
 //! Takes the jobs of one webhook, and settles them by the answers of its receiver.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +9,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::endpoint::{Endpoint, Fault};
+use super::evidence::{Evidence, Failure, Verdict};
+use super::window::{PROBES_MAX, Ticket, Window};
 use quorate_domain::command::{Command, ManageQueue, TakeJobs};
+use quorate_domain::id::Position;
 use quorate_domain::limits::ClientClass;
-use quorate_domain::work_queue::{JobResult, QueueAction, Settlement};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::work_queue::{BATCH_JOBS_MAX, JobResult, Queue, QueueAction, Settlement};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::queues::{await_jobs, leased_jobs};
 use quorate_protocol::queues::WireJob;
@@ -20,132 +23,171 @@ use quorate_runtime::clock::milliseconds;
 use quorate_runtime::memory::LARGE_BYTES;
 use quorate_runtime::telemetry::event;
 
-const IN_FLIGHT_MAX: usize = 16;
-const PATIENCE: Duration = Duration::from_secs(5);
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// The pause after a command that the cluster has not applied.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// The time that running requests get when the node stops.
-const STOP_TIME: Duration = Duration::from_secs(1);
 
-type Posted = Result<(), (Fault, String)>;
+/// A request that has ended.
+struct Answered {
+    ticket: Ticket,
+    job: Position,
+    attempt: u32,
+    accepted_before: u64,
+    /// The time in which the receiver has accepted the job.
+    result: Result<Duration, (Fault, String)>,
+}
 
 struct Worker {
     context: Arc<GatewayContext>,
     queue: String,
-    /// The receipts of the running requests.
-    running: BTreeSet<String>,
+    window: Window,
+    evidence: Evidence,
     settle: Vec<Settlement>,
-    /// It doubles while the receiver is unavailable.
-    pause: Duration,
-    paused_until: Instant,
+    /// The last command left jobs in the queue.
+    has_backlog: bool,
+    /// No command is proposed before this time.
+    retry_at: Instant,
     extend_at: Instant,
     log_at: Instant,
 }
 
-/// Works until the queue has no webhook any more, or the node stops.
+/// Works until the sender of `endpoints` is dropped, and then finishes the running requests. If the node has to stop at once, their
+/// jobs keep their leases, so that the next jobs of their paths cannot overtake them.
 pub(super) async fn run(
     context: Arc<GatewayContext>,
     queue: String,
     mut endpoints: watch::Receiver<Option<Arc<Endpoint>>>,
 ) {
     let now = context.clock.now();
-    let mut stop = context.supervisor.stop_signal();
     let mut worker = Worker {
         context,
         queue,
-        running: BTreeSet::new(),
+        window: Window::new(now),
+        evidence: Evidence::default(),
         settle: Vec::new(),
-        pause: Duration::ZERO,
-        paused_until: now,
+        has_backlog: false,
+        retry_at: now,
         extend_at: now,
         log_at: now,
     };
     let mut requests = FuturesUnordered::new();
-    loop {
-        let endpoint = endpoints.borrow_and_update().clone();
+    let (mut endpoint, mut is_open) = (None, true);
+    while is_open || !worker.window.is_empty() || !worker.settle.is_empty() {
         tokio::select! {
             biased;
-            () = stop.stopped() => break,
-            changed = endpoints.changed() => match changed {
-                Ok(()) => {
-                    worker.paused_until = now;
-                    continue;
-                }
-                Err(_) => break,
+            changed = endpoints.changed(), if is_open => {
+                is_open = changed.is_ok();
+                endpoint = endpoints.borrow_and_update().clone().filter(|_| is_open);
+                worker.evidence.end_pause();
+                continue;
+            }
+            () = tokio::time::sleep_until(worker.extend_at), if !worker.window.is_empty() => worker.extend(),
+            Some(answered) = requests.next() => worker.conclude(answered).await,
+            () = tokio::time::sleep_until(worker.retry_at), if !worker.settle.is_empty() => {}
+            is_resumed = worker.await_jobs(), if endpoint.is_some() && worker.room() > 0 => if is_resumed {
+                worker.evidence.end_pause();
             },
-            () = tokio::time::sleep_until(worker.extend_at), if !worker.running.is_empty() => worker.extend(),
-            Some((receipt, posted)) = requests.next() => worker.conclude(receipt, posted).await,
-            () = tokio::time::sleep(PAUSE_MIN), if !worker.settle.is_empty() => {}
-            () = worker.await_jobs(), if endpoint.is_some() && worker.room() > 0 => {}
         }
-        while let Some(Some((receipt, posted))) = requests.next().now_or_never() {
-            worker.conclude(receipt, posted).await;
+        while let Some(Some(answered)) = requests.next().now_or_never() {
+            worker.conclude(answered).await;
         }
-        let endpoint = endpoint.filter(|_| worker.context.clock.now() >= worker.paused_until);
-        let jobs = worker.exchange(endpoint.as_ref().map_or(0, |_| worker.room()), PATIENCE).await;
-        if let Some(endpoint) = endpoint {
-            requests.extend(jobs.into_iter().map(|job| worker.post(Arc::clone(&endpoint), job)));
+        let may_post = worker.evidence.paused_until() <= Some(worker.context.clock.now());
+        let endpoint = endpoint.as_ref().filter(|_| may_post);
+        let jobs = worker.exchange(endpoint.map_or(0, |_| worker.room())).await;
+        match (jobs, endpoint) {
+            (Some(jobs), Some(endpoint)) => {
+                requests.extend(jobs.into_iter().map(|job| worker.post(Arc::clone(endpoint), job)));
+            }
+            // When all nodes stop together, the last ones have no quorum for their results.
+            (None, _) if !is_open && worker.window.is_empty() => return,
+            _ => {}
         }
     }
-    // A request that is still running keeps its lease, so that the next job of its path cannot overtake it.
-    let until = worker.context.clock.now() + STOP_TIME;
-    while let Ok(Some((receipt, posted))) = tokio::time::timeout_at(until, requests.next()).await {
-        worker.conclude(receipt, posted).await;
-    }
-    worker.exchange(0, STOP_TIME).await;
 }
 
 impl Worker {
     fn room(&self) -> u16 {
-        IN_FLIGHT_MAX.saturating_sub(self.running.len()) as u16
+        self.window.room(self.evidence.is_down()).min(BATCH_JOBS_MAX) as u16
     }
 
-    async fn await_jobs(&self) {
-        tokio::time::sleep_until(self.paused_until).await;
+    fn read<T>(&self, read: impl FnOnce(&Queue) -> T) -> Option<T> {
+        self.context.replication.shared_view().queues().get(&self.queue).map(read)
+    }
+
+    /// Waits until jobs should be taken. True: an operator has paused and resumed the queue, which ends the worker's own pause.
+    async fn await_jobs(&self) -> bool {
+        let resumed = async {
+            let mut applied = self.context.replication.journal().applied();
+            for is_paused in [true, false] {
+                applied.wait_for(|_| self.read(Queue::is_paused) == Some(is_paused)).await.ok()?;
+            }
+            Some(())
+        };
+        let until = self.evidence.paused_until().map_or(self.retry_at, |it| it.max(self.retry_at));
+        if until > self.context.clock.now() {
+            tokio::select! {
+                () = tokio::time::sleep_until(until) => {}
+                Some(()) = resumed => return true,
+            }
+        }
         await_jobs(&self.context, &self.queue, self.room()).await;
+        false
     }
 
     fn extend(&mut self) {
-        self.settle.extend(self.running.iter().map(|it| Settlement::new(it, JobResult::Extend)));
-        self.plan_extension();
+        let lease_ms = self.read(|it| it.options().lease_ms).unwrap_or_default();
+        let extension = |receipt| Settlement::new(receipt, JobResult::Extend).after_ms(lease_ms);
+        self.settle.retain(|it| it.result != JobResult::Extend);
+        self.settle.extend(self.window.receipts().map(extension));
+        self.extend_at = self.extension_time(lease_ms);
     }
 
-    fn plan_extension(&mut self) {
-        let lease_ms = self
-            .context
-            .replication
-            .shared_view()
-            .queues()
-            .get(&self.queue)
-            .map_or(0, |it| it.options().lease_ms);
-        self.extend_at =
-            self.context.clock.now() + Duration::from_millis(lease_ms / 3).max(PAUSE_MIN);
+    fn extension_time(&self, lease_ms: u64) -> Instant {
+        self.context.clock.now() + Duration::from_millis(lease_ms / 3).max(FAILURE_PAUSE)
     }
 
-    /// Reports the results so far, and leases up to `max` jobs.
-    async fn exchange(&mut self, max: u16, patience: Duration) -> Vec<WireJob> {
+    /// The turn at which a take begins. A probe takes the newest jobs or random ones, because the oldest may all be bad.
+    fn first_turn(&self) -> Option<u64> {
+        let level = self.context.replication.shared_view().configuration().feature_level();
+        if !self.evidence.is_down() || level < FeatureLevel(9) {
+            return None;
+        }
+        let drawn = quorate_runtime::entropy::number().ok()? as usize;
+        self.read(|queue| {
+            let last = (queue.ready() as usize).checked_sub(PROBES_MAX)?;
+            queue.turn_of_ready((drawn % (2 * last + 1)).min(last))
+        })?
+    }
+
+    /// Reports a batch of results, and leases up to `max` jobs. `None`: the cluster has not applied the command.
+    async fn exchange(&mut self, max: u16) -> Option<Vec<WireJob>> {
         if max == 0 && self.settle.is_empty() {
-            return Vec::new();
+            return Some(Vec::new());
         }
         let replication = &self.context.replication;
+        let count = self.settle.len().min(BATCH_JOBS_MAX);
         let command = Command::TakeJobs(TakeJobs {
             queue: self.queue.clone(),
-            settle: self.settle.clone(),
+            settle: self.settle[..count].to_vec(),
             max,
+            from_turn: self.first_turn().unwrap_or(0),
         });
-        let lease = replication.propose(&command, patience).await.ok().map(|(_, index)| index);
-        self.settle.retain(|it| lease.is_none() && it.result != JobResult::Extend);
+        let lease = replication.propose(&command, PATIENCE).await.ok().map(|(_, index)| index);
+        if lease.is_some() {
+            self.settle.drain(..count);
+        }
         let view = replication.shared_view();
         let queue = view
             .queues()
             .get(&self.queue)
             .filter(|it| it.options().webhook && !replication.is_quarantined());
         let Some((queue, lease)) = queue.zip(lease) else {
-            self.paused_until = self.paused_until.max(self.context.clock.now() + PAUSE_MIN);
-            return Vec::new();
+            self.retry_at = self.context.clock.now() + FAILURE_PAUSE;
+            return lease.map(|_| Vec::new());
         };
-        leased_jobs(queue, lease)
+        self.has_backlog = queue.ready() > 0;
+        Some(leased_jobs(queue, lease))
     }
 
     /// Starts a request in a separate task, so that it continues while the worker waits for the log.
@@ -153,12 +195,14 @@ impl Worker {
         &mut self,
         endpoint: Arc<Endpoint>,
         mut job: WireJob,
-    ) -> impl Future<Output = (String, Posted)> + use<> {
-        if self.running.is_empty() {
-            self.plan_extension();
+    ) -> impl Future<Output = Answered> + use<> {
+        let extend_at = self.extension_time(job.lease_ms);
+        if self.window.is_empty() || extend_at < self.extend_at {
+            self.extend_at = extend_at;
         }
-        let receipt = std::mem::take(&mut job.receipt);
-        self.running.insert(receipt.clone());
+        let ticket = self.window.begin(std::mem::take(&mut job.receipt), self.context.clock.now());
+        let (position, attempt, accepted_before) =
+            (job.position, job.attempt, self.evidence.accepted());
         let context = Arc::clone(&self.context);
         let queue = self.queue.clone();
         let (sender, posted) = oneshot::channel();
@@ -182,23 +226,27 @@ impl Worker {
                     Some(bytes) => Some(account.request(2 * bytes).granted().await),
                     None => None,
                 };
-                let _ = sender.send(endpoint.post(&queue, &job, context.clock.wall_ms()).await);
+                let posted = endpoint.post(&queue, &job, context.clock.wall_ms()).await;
+                let _ = sender.send(posted.map(|()| context.clock.since(ticket.0)));
             })
             .abort_on_drop();
         posted.map(move |posted| {
             drop(task);
-            (
-                receipt,
-                posted.unwrap_or_else(|_| Err((Fault::Failed, "the node stopped".to_owned()))),
-            )
+            let result =
+                posted.unwrap_or_else(|_| Err((Fault::NotSent, "the node stopped".to_owned())));
+            Answered { ticket, job: position, attempt, accepted_before, result }
         })
     }
 
-    async fn conclude(&mut self, receipt: String, posted: Posted) {
-        self.running.remove(&receipt);
-        let Err((fault, error)) = posted else {
-            self.pause = Duration::ZERO;
-            return self.settle.push(Settlement::new(receipt, JobResult::Done));
+    async fn conclude(&mut self, answered: Answered) {
+        let Answered { ticket, job, attempt, accepted_before, result } = answered;
+        let (fault, error) = match result {
+            Ok(took) => {
+                self.evidence.accept(job);
+                let receipt = self.window.accept(ticket, took, self.has_backlog);
+                return self.settle.extend(receipt.map(|it| Settlement::new(it, JobResult::Done)));
+            }
+            Err(failure) => failure,
         };
         let now = self.context.clock.now();
         if now >= self.log_at {
@@ -210,27 +258,33 @@ impl Worker {
                 "a webhook did not accept a job"
             );
         }
-        let settlement = match fault {
-            Fault::Failed => Settlement::new(receipt, JobResult::Retry),
-            Fault::Unavailable(asked) => {
-                if now >= self.paused_until {
-                    self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-                }
-                self.paused_until = self.paused_until.max(now + self.pause.max(asked));
-                // The job waits longer than the worker, so that other jobs get through if this one is the cause.
-                Settlement::new(receipt, JobResult::Release)
-                    .after_ms(milliseconds((2 * self.pause).max(asked)))
-            }
+        let Some(receipt) = self.window.fail(ticket) else { return };
+        let (was_sent, retry_after) = match fault {
+            Fault::NotSent => (false, None),
+            Fault::Failed { retry_after } => (true, retry_after),
             Fault::Gone => {
                 let pause = Command::ManageQueue(ManageQueue {
                     name: self.queue.clone(),
                     action: QueueAction::Pause,
                 });
-                // If this fails, the next answer of the receiver pauses the queue.
-                let _ = self.context.replication.propose(&pause, STOP_TIME).await;
-                Settlement::new(receipt, JobResult::Release)
+                if self.read(Queue::is_paused) == Some(false) {
+                    // If this fails, the next answer of the receiver pauses the queue.
+                    let _ = self.context.replication.propose(&pause, FAILURE_PAUSE).await;
+                }
+                return self
+                    .settle
+                    .push(Settlement::new(receipt, JobResult::Release).because(error));
             }
         };
-        self.settle.push(settlement.because(error));
+        let is_alone = self.read(|queue| {
+            let counts = queue.counts();
+            !queue.is_paused() && queue.ready() + counts.leased + counts.retrying <= 1
+        });
+        let is_alone = is_alone == Some(true);
+        let failure = Failure { job, attempt, accepted_before, was_sent, retry_after, is_alone };
+        let Verdict { uses_attempt, delay } = self.evidence.judge(failure, now);
+        let result = if uses_attempt { JobResult::Retry } else { JobResult::Release };
+        self.settle
+            .push(Settlement::new(receipt, result).after_ms(milliseconds(delay)).because(error));
     }
 }

@@ -1,0 +1,222 @@
+//! Decides whether a job or the receiver is at fault when a request fails.
+//!
+//! A status cannot say that: a gateway answers 502 both for a crashed function and for a missing one. The evidence is whether the
+//! receiver accepts other jobs. Each node counts only its own requests, so that a node with a wrong secret or a broken route uses
+//! no attempts.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use quorate_domain::id::Position;
+use quorate_runtime::entropy::HashMap;
+
+/// The receiver counts as down when nothing but failures has followed each other for this long. Until then the worker continues at
+/// full speed, so that it gets past a run of bad jobs.
+const DOUBT_TIME: Duration = Duration::from_secs(2);
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// The longest wait of a job that has used no attempt, and so its longest delay after an outage.
+const RELEASE_MAX: Duration = Duration::from_secs(30);
+/// With these, ten attempts span more than two days.
+const BACKOFF_FIRST: Duration = Duration::from_secs(5);
+const BACKOFF_FACTOR: u32 = 4;
+const BACKOFF_MAX: Duration = Duration::from_hours(24);
+/// The jobs whose last failure is remembered. A forgotten job fails once more without using an attempt.
+const REMEMBERED_MAX: usize = 16_384;
+
+/// A request that has failed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Failure {
+    pub(super) job: Position,
+    pub(super) attempt: u32,
+    /// What [`Evidence::accepted`] returned when the request began.
+    pub(super) accepted_before: u64,
+    /// False if the receiver cannot have seen the job.
+    pub(super) was_sent: bool,
+    pub(super) retry_after: Option<Duration>,
+    /// The queue has no other job with which to test the receiver.
+    pub(super) is_alone: bool,
+}
+
+/// What a failure costs its job, and when the job is sent again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Verdict {
+    pub(super) uses_attempt: bool,
+    pub(super) delay: Duration,
+}
+
+/// The failures since the receiver last accepted a job.
+#[derive(Debug, Clone, Copy)]
+struct Streak {
+    began: Instant,
+    /// Zero until the receiver counts as down.
+    pause: Duration,
+    paused_until: Instant,
+    /// The attempts that were used without evidence, and the time of the last one.
+    unproven: (u32, Instant),
+}
+
+/// What one node knows about the receiver of one webhook.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    accepted: u64,
+    streak: Option<Streak>,
+    /// The count of accepted jobs at each job's last failure.
+    failed: HashMap<Position, u64>,
+}
+
+impl Evidence {
+    /// The number of jobs that the receiver has accepted from this node.
+    pub(super) fn accepted(&self) -> u64 {
+        self.accepted
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        self.streak.is_some_and(|it| !it.pause.is_zero())
+    }
+
+    /// The time before which no request begins.
+    pub(super) fn paused_until(&self) -> Option<Instant> {
+        self.streak.map(|it| it.paused_until)
+    }
+
+    pub(super) fn accept(&mut self, job: Position) {
+        self.accepted += 1;
+        self.failed.remove(&job);
+        self.end_pause();
+    }
+
+    pub(super) fn end_pause(&mut self) {
+        self.streak = None;
+    }
+
+    pub(super) fn judge(&mut self, failure: Failure, now: Instant) -> Verdict {
+        let Failure { job, attempt, accepted_before, was_sent, retry_after, is_alone } = failure;
+        if self.failed.len() >= REMEMBERED_MAX {
+            self.failed.clear();
+        }
+        // In a quiet queue, no other request runs beside this one. A job that fails before and after another one is accepted is bad.
+        let accepted_before = self.failed.insert(job, self.accepted).unwrap_or(accepted_before);
+        let asked = retry_after.unwrap_or_default();
+        if was_sent && self.accepted > accepted_before {
+            return Verdict { uses_attempt: true, delay: jittered(backoff(attempt)).max(asked) };
+        }
+        let first =
+            Streak { began: now, pause: Duration::ZERO, paused_until: now, unproven: (0, now) };
+        let streak = self.streak.get_or_insert(first);
+        let length = now - streak.began;
+        let is_down = length >= DOUBT_TIME || !was_sent || retry_after.is_some();
+        if is_down && now >= streak.paused_until {
+            streak.pause = (2 * streak.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        }
+        streak.paused_until = streak.paused_until.max(now + streak.pause.max(asked));
+        // No evidence can come for the only job, so it uses its attempts at the pace of a bad job. The count continues with the
+        // next job of an ordered path, so that an outage does not kill one after the other.
+        let (count, last) = streak.unproven;
+        let is_due = now - last >= backoff(attempt.max(count + 1)) / BACKOFF_FACTOR;
+        let uses_attempt = is_alone && was_sent && retry_after.is_none() && is_due;
+        if uses_attempt {
+            streak.unproven = (count + 1, now);
+        }
+        Verdict { uses_attempt, delay: (length / 2).clamp(DOUBT_TIME, RELEASE_MAX).max(asked) }
+    }
+}
+
+fn backoff(attempt: u32) -> Duration {
+    let factor = BACKOFF_FACTOR.saturating_pow(attempt.saturating_sub(1));
+    BACKOFF_FIRST.saturating_mul(factor).min(BACKOFF_MAX)
+}
+
+/// Up to a quarter longer, so that jobs which failed together do not return together.
+fn jittered(delay: Duration) -> Duration {
+    let part = quorate_runtime::entropy::number().unwrap_or(0) % 256;
+    delay + delay * part as u32 / 1_024
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_hours(1);
+
+    fn failure(job: u64, attempt: u32, evidence: &Evidence) -> Failure {
+        Failure {
+            job: Position::end_of_entry(job),
+            attempt,
+            accepted_before: evidence.accepted(),
+            was_sent: true,
+            retry_after: None,
+            is_alone: false,
+        }
+    }
+
+    /// Fails the jobs of one ordered path for this long, at the nodes in turn. Returns the times at which jobs died.
+    fn deaths(attempts: u32, outage: Duration, change: fn(&mut Failure)) -> Vec<Duration> {
+        let mut nodes: [Evidence; 3] = Default::default();
+        let (began, mut passed) = (Instant::now(), Duration::ZERO);
+        let (mut attempt, mut deaths) = (1, Vec::new());
+        for node in (0..3).cycle() {
+            let mut failure = failure(deaths.len() as u64, attempt, &nodes[node]);
+            change(&mut failure);
+            let verdict = nodes[node].judge(failure, began + passed);
+            assert!(verdict.delay <= RELEASE_MAX);
+            attempt += u32::from(verdict.uses_attempt);
+            if attempt > attempts {
+                attempt = 1;
+                deaths.push(passed);
+            }
+            passed += verdict.delay;
+            if passed > outage {
+                break;
+            }
+        }
+        deaths
+    }
+
+    #[test]
+    fn an_outage_of_a_week_uses_no_attempt() {
+        let kinds: [fn(&mut Failure); 3] = [
+            |_| {},
+            |it| (it.is_alone, it.was_sent) = (true, false),
+            |it| (it.is_alone, it.retry_after) = (true, Some(Duration::from_secs(9))),
+        ];
+        for kind in kinds {
+            assert_eq!(deaths(1, 168 * HOUR, kind), []);
+        }
+    }
+
+    #[test]
+    fn the_only_job_dies_after_days_and_its_successors_do_not_follow_at_once() {
+        let default = deaths(10, 72 * HOUR, |it| it.is_alone = true);
+        assert!(matches!(default[..], [death] if death > 24 * HOUR), "{default:?}");
+        let few = deaths(3, HOUR, |it| it.is_alone = true);
+        assert!(few[0] < Duration::from_secs(60) && few.len() < 8, "{few:?}");
+    }
+
+    #[test]
+    fn a_failure_beside_an_accepted_job_uses_an_attempt_and_pauses_nothing() {
+        let (mut evidence, now) = (Evidence::default(), Instant::now());
+        let mut total = Duration::ZERO;
+        for attempt in 1..10 {
+            let failure = failure(1, attempt, &evidence);
+            evidence.accept(Position::end_of_entry(2));
+            let verdict = evidence.judge(failure, now);
+            assert!(verdict.uses_attempt && evidence.paused_until().is_none());
+            total += verdict.delay;
+        }
+        assert!((48 * HOUR..72 * HOUR).contains(&total), "{total:?}");
+    }
+
+    #[test]
+    fn a_job_that_fails_before_and_after_an_accepted_one_uses_an_attempt() {
+        let (mut evidence, now) = (Evidence::default(), Instant::now());
+        assert!(!evidence.judge(failure(1, 1, &evidence), now).uses_attempt);
+        assert!(!evidence.is_down());
+        assert!(!evidence.judge(failure(1, 1, &evidence), now + DOUBT_TIME).uses_attempt);
+        assert!(evidence.is_down());
+        evidence.accept(Position::end_of_entry(2));
+        assert!(evidence.judge(failure(1, 1, &evidence), now + HOUR).uses_attempt);
+        assert!(!evidence.is_down());
+    }
+}
