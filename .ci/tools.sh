@@ -154,7 +154,8 @@ install_postgresql() {
         done
     fi
     once "$QUORATE_MODULES/postgresql" "$(python3 --version)" \
-        create_venv "$QUORATE_MODULES/postgresql" 'psycopg==3.*' 'websockets>=15' types-regex 'ruff==0.*' 'mypy==2.*'
+        create_venv "$QUORATE_MODULES/postgresql" 'psycopg==3.*' 'psycopg2-binary==2.*' 'urllib3==2.*' 'websockets>=15' \
+        types-psycopg2 types-regex 'ruff==0.*' 'mypy==2.*'
 }
 
 create_venv() {

@@ -4,85 +4,154 @@ import json
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections import deque
+from contextlib import closing
+from dataclasses import dataclass
 from typing import Any
 
-import psycopg
-import quorate
-import quorate.sync
+import psycopg2
+import urllib3
+from psycopg2.extras import LogicalReplicationConnection, ReplicationCursor
 
 SLOT = "quorate"
+OPTIONS = {"format-version": "2", "add-tables": "public.outbox", "actions": "insert", "add-msg-prefixes": "none"}
 CURSOR = "cursors/outbox"
-MESSAGES_MAX = 255  # The cursor takes the last of a transaction's 256 steps.
-BYTES_MAX = 500_000
-PAUSE_S = 0.2
-UNSATISFIED_CONSTRAINT, DEADLINE, QUEUE_FULL = 306, 506, 733
-
-# Each result is one commit. Peeking leaves the commits in the slot, so a relay that dies here loses nothing.
-PEEK = """
-    SELECT (lsn - '0/0')::bigint, data::json -> 'change'
-    FROM pg_logical_slot_peek_changes(%s, NULL, 1000, 'add-tables', 'public.outbox', 'actions', 'insert')
-"""
-ADVANCE = "SELECT pg_replication_slot_advance(%s, '0/0'::pg_lsn + %s::numeric)"
-
-Row = dict[str, Any]
+PART_ROWS_MAX = 255  # The cursor takes the last of a transaction's 256 steps.
+PART_BYTES_MAX = 500_000
+ROW_BYTES_MAX = 1_000_000
+PAUSE_S = 1
+# InvalidPath, IncompatibleValue and ValueTooLarge blame a row if they name its step. Any other refusal can pass.
+ROW_ERRORS = (303, 305, 308)
+SET_ASIDE = "INSERT INTO outbox_refused VALUES ('0/0'::pg_lsn + %s, %s, %s, %s, %s) ON CONFLICT DO NOTHING"
 
 
-def parts(changes: list[Row]) -> Iterator[list[quorate.Publish]]:
-    """Splits a commit, because a transaction has a limited size and cannot repeat a path."""
-    part: dict[str, quorate.Publish] = {}
-    size = 0
-    for change in changes:
-        row = dict(zip(change["columnnames"], change["columnvalues"], strict=True))
-        row_size = len(row["path"].encode()) + len(row["value"].encode())
-        if part and (row["path"] in part or len(part) == MESSAGES_MAX or size + row_size > BYTES_MAX):
-            yield list(part.values())
-            part, size = {}, 0
-        part[row["path"]] = quorate.Publish(row["path"], json.loads(row["value"]), type="json")
-        size += row_size
-    if part:
-        yield list(part.values())
+@dataclass
+class Row:
+    id: int
+    path: str
+    value: str
+    is_set_aside: bool = False
+
+    def step(self) -> bytes:
+        """The column's type guarantees that the value is JSON, so its text is passed on without being parsed."""
+        return f'{{"publish":{json.dumps(self.path)},"type":"json","value":{self.value}}}'.encode()
 
 
-def publish(client: quorate.sync.Client, commits: list[tuple[int, list[Row]]]) -> None:
-    """The cursor holds the log position of the latest commit, and the number of its rows that are published."""
-    [topic] = client.fetch(f">{CURSOR}", read="linearizable")
-    cursor, version = topic.value or [0, 0], topic.version
-    for lsn, changes in commits:
-        if lsn < cursor[0]:
-            continue
-        published = cursor[1] if lsn == cursor[0] else 0
-        for messages in parts(changes[published:]):
-            published += len(messages)
-            version = client.transact([*messages, quorate.Set(CURSOR, [lsn, published], if_version=version)])
+class RefusedError(Exception):
+    def __init__(self, response: urllib3.BaseHTTPResponse) -> None:
+        super().__init__(f"status {response.status}: {response.data[:1000].decode(errors='replace')}")
+        is_problem = response.headers.get("Content-Type") == "application/problem+json"
+        self.problem: dict[str, Any] = response.json() if is_problem else {}
 
 
-def relay(database: psycopg.Connection[Any], client: quorate.sync.Client) -> None:
-    client.add(CURSOR)
-    # A slot has only one reader, so a second relay waits here as a standby.
-    database.execute("SELECT pg_advisory_lock(hashtext(%s))", [CURSOR])
+class Publisher:
+    def __init__(self, database: str, nodes: list[str], token: str) -> None:
+        self.database, self.nodes = database, deque(node.rstrip("/") for node in nodes)
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        self.http = urllib3.PoolManager(headers=headers, timeout=10, retries=False)
+        # The cursor has the log position of the latest commit, and the number of its rows that are dealt with.
+        self.cursor = [0, 0]
+        # The condition that the cursor is unchanged. It is empty while the cursor has to be read.
+        self.condition: dict[str, Any] = {}
+
+    def publish(self, lsn: int, rows: list[Row]) -> None:
+        """Returns when the cluster has acknowledged a cursor that is past all rows of this commit."""
+        while self.cursor < [lsn, len(rows)]:
+            try:
+                if self.condition:
+                    self.send_part(lsn, rows)
+                else:
+                    self.read_cursor()
+            except (RefusedError, urllib3.exceptions.HTTPError) as error:
+                print(f"retrying: {error}", file=sys.stderr)
+                time.sleep(PAUSE_S)
+                self.nodes.rotate()
+                self.condition = {}
+
+    def read_cursor(self) -> None:
+        response = self.http.request("GET", f"{self.nodes[0]}/v1/topics/{CURSOR}")
+        match response.status:
+            case 200:
+                self.cursor, self.condition = response.json(), {"ifVersion": response.headers["ETag"]}
+            case 204:
+                self.cursor, self.condition = [0, 0], {"ifVersion": None}
+            case 404:
+                self.cursor, self.condition = [0, 0], {"ifMissing": True}
+            case _:
+                raise RefusedError(response)
+
+    def send_part(self, lsn: int, rows: list[Row]) -> None:
+        """Sends the rows after the cursor, as far as one transaction can hold them."""
+        end = self.cursor[1] if self.cursor[0] == lsn else 0
+        part: dict[str, Row] = {}  # A transaction cannot repeat a path.
+        size = 0
+        for row in rows[end : end + PART_ROWS_MAX]:
+            if not row.is_set_aside:
+                row_size = len(row.step())
+                if row_size > ROW_BYTES_MAX:
+                    return self.set_aside(lsn, row, f"the row has {row_size} bytes, but the limit is {ROW_BYTES_MAX}")
+                if part and (row.path in part or size + row_size > PART_BYTES_MAX):
+                    break
+                part[row.path] = row
+                size += row_size
+            end += 1
+        move = json.dumps({"set": CURSOR, "type": "json", "value": [lsn, end], **self.condition}).encode()
+        body = b'{"steps":[%b]}' % b",".join([*map(Row.step, part.values()), move])
+        response = self.http.request("POST", f"{self.nodes[0]}/v1/transactions", body=body)
+        if response.status == 200:
+            self.cursor, self.condition = [lsn, end], {"ifVersion": response.json()["index"]}
+            return
+        error = RefusedError(response)
+        step = error.problem.get("step", 0)
+        if error.problem.get("code") not in ROW_ERRORS or not 1 <= step <= len(part):
+            raise error
+        self.set_aside(lsn, list(part.values())[step - 1], error.problem["detail"])
+
+    def set_aside(self, lsn: int, row: Row, reason: str) -> None:
+        """Commits a copy of the row before the cursor passes it, so that a crash cannot lose it."""
+        with closing(psycopg2.connect(self.database)) as connection, connection, connection.cursor() as sql:
+            sql.execute(SET_ASIDE, [lsn, row.id, row.path, row.value, reason])
+        row.is_set_aside = True
+        print(f"row {row.id} is set aside in outbox_refused: {reason}", file=sys.stderr)
+
+
+def relay(stream: ReplicationCursor, publisher: Publisher) -> None:
+    # A slot has only one reader, so a second relay waits here. A blocking lock would keep VACUUM from removing rows.
     while True:
-        [(flushed,)] = database.execute("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")
-        commits = database.execute(PEEK, [SLOT]).fetchall()
+        stream.execute("SELECT pg_try_advisory_lock(hashtext(%s))", [CURSOR])
+        if stream.fetchone() == (True,):
+            break
+        time.sleep(PAUSE_S)
+    rows: list[Row] = []
+
+    def receive(message: Any) -> None:
+        change = json.loads(message.payload)
+        if change["action"] == "I":
+            columns = {column["name"]: column["value"] for column in change["columns"]}
+            rows.append(Row(columns["id"], columns["path"], columns["value"]))
+        elif change["action"] == "C":
+            if rows:
+                publisher.publish(message.data_start, rows)
+                rows.clear()
+            # Once the last message is confirmed, psycopg2 also confirms the log that has nothing for this slot.
+            stream.send_feedback(flush_lsn=message.data_start)
+
+    stream.start_replication(SLOT, options=OPTIONS, decode=True, status_interval=1)
+    stream.consume_stream(receive)
+
+
+def main(database: str, *nodes: str) -> None:
+    publisher = Publisher(database, list(nodes), os.environ["TOKEN"])
+    while True:
         try:
-            if any(changes for _, changes in commits):
-                publish(client, commits)
-        except quorate.QuorateError as error:
-            # The cursor decides what is repeated. A killed relay's last transaction may have moved it.
-            if not (error.code in (UNSATISFIED_CONSTRAINT, DEADLINE, QUEUE_FULL) or error.outcome_unknown):
-                raise
-            print(f"retrying: {error}", file=sys.stderr)
+            with closing(psycopg2.connect(database, connection_factory=LogicalReplicationConnection)) as connection:
+                relay(connection.cursor(cursor_factory=ReplicationCursor), publisher)
+        except psycopg2.Error as error:
+            print(f"reconnecting to the database: {str(error).strip()}", file=sys.stderr)
             time.sleep(5 * PAUSE_S)
-            continue
-        # The slot advances without commits too, or it would retain the log of the server's other databases.
-        database.execute(ADVANCE, [SLOT, commits[-1][0] if commits else flushed])
-        if not commits:
-            time.sleep(PAUSE_S)
 
 
 if __name__ == "__main__":
-    with (
-        psycopg.connect(sys.argv[1], autocommit=True) as database,
-        quorate.sync.connect(*sys.argv[2:], token=os.environ["TOKEN"]) as client,
-    ):
-        relay(database, client)
+    if len(sys.argv) < 3:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])

@@ -1,6 +1,6 @@
-"""Runs docs/guides/postgresql.md while the relay, the worker and the nodes are killed.
+"""Runs docs/guides/postgresql.md while the relay, the worker, the nodes and the database are killed.
 
-It needs Debian's postgresql-15 and postgresql-15-wal2json, openssl, and the Python packages psycopg and websockets.
+It needs Debian's postgresql-15 and postgresql-15-wal2json, openssl, and the Python packages of the guide.
 It uses 31 ports from PORT on.
 """
 
@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +24,7 @@ import psycopg  # type: ignore[import-not-found]
 from crowds.nodes import AppCluster, started
 from psycopg.types.json import Jsonb  # type: ignore[import-not-found]
 
-from postgresql.server import PROGRAMS, started_postgres
+from postgresql.server import PROGRAMS, Postgres, started_postgres
 
 NODES = 3
 ROUNDS = 10
@@ -38,16 +38,16 @@ Row = tuple[str, Any]
 class Example:
     """The commands of the guide, and the rows that must arrive."""
 
-    def __init__(self, cluster: AppCluster, address: str, resources: ExitStack) -> None:
-        self.cluster = cluster
-        self.database = resources.enter_context(psycopg.connect(address, autocommit=True))
-        self.other = resources.enter_context(psycopg.connect(address))
+    def __init__(self, cluster: AppCluster, postgres: Postgres, resources: ExitStack) -> None:
+        self.cluster, self.postgres, self.resources = cluster, postgres, resources
+        self.connect()
         self.expected: list[Row] = []
+        self.dead = self.refused = 0
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         resources.callback(lambda: self.kill(*self.running))
         (cluster.directory / "quorate").symlink_to(cluster.program)
         self.variables = os.environ | {
-            "DATABASE": address,
+            "DATABASE": postgres.address,
             "NODES": " ".join(f"http://{cluster.address('web', node)}" for node in cluster.names),
             "HOME": str(cluster.directory),
             "PATH": f"{cluster.directory}:{PROGRAMS}:{Path(sys.executable).parent}:{os.environ['PATH']}",
@@ -55,6 +55,10 @@ class Example:
             "PYTHONDONTWRITEBYTECODE": "1",
             "QUORATE_PROFILE": str(cluster.profile),
         }
+
+    def connect(self) -> None:
+        self.database = self.resources.enter_context(closing(psycopg.connect(self.postgres.address, autocommit=True)))
+        self.other = self.resources.enter_context(closing(psycopg.connect(self.postgres.address)))
 
     def start(self, name: str, commands: str) -> None:
         with (self.cluster.directory / f"{name}.log").open("a") as log:
@@ -97,7 +101,10 @@ class Example:
         return int(self.ask("SELECT count(*) FROM inbox"))
 
     def queue(self) -> Any:
-        return json.loads(self.cluster.run("queues", "list", "--json"))
+        return next(queue for queue in self.queues() if queue["queue"] == "orders")
+
+    def queues(self) -> list[Any]:
+        return self.cluster.json("queues", "list")
 
     def commit(self, paths: list[str], padding: str = "") -> None:
         rows = [(f"orders/{path}", [len(self.expected) + at, padding]) for at, path in enumerate(paths)]
@@ -105,20 +112,33 @@ class Example:
             insert(self.database, rows)
         self.expected += rows
 
-    def check(self, dead: int = 0) -> None:
+    def confirms(self, lsn: str) -> bool:
+        return bool(self.ask("SELECT confirmed_flush_lsn >= %s FROM pg_replication_slots WHERE slot_name = 'quorate'", lsn))
+
+    def waits_at(self, text: str, padding: str = "") -> None:
+        """Commits a row, and checks that the relay retries it without confirming it or setting it aside."""
+        before = self.log("relay").count(text)
+        self.commit(["waiting"], padding)
+        end = self.ask("SELECT pg_current_wal_flush_lsn()")
+        self.until(lambda: self.log("relay").count(text) >= before + 3)
+        assert not self.confirms(end)
+        assert self.ask("SELECT count(*) FROM outbox_refused") == self.refused
+
+    def check(self) -> None:
         """Waits until the slot and the queue are empty, and compares the table with the commits."""
         # The time limit applies to each sign of progress, because the total depends on the machine's load.
         while (stored := self.stored()) < len(self.expected):
             self.until(lambda: self.stored() > stored)
         end = self.ask("SELECT pg_current_wal_flush_lsn()")
-        self.until(lambda: self.ask("SELECT bool_or(confirmed_flush_lsn >= %s) FROM pg_replication_slots", end))
+        self.until(lambda: self.confirms(end))
         self.until(lambda: not any(map(self.queue().get, ("waiting", "leased", "retrying"))))
         ordered = "SELECT path, value FROM inbox ORDER BY string_to_array(position, '.')::bigint[]"
         found = self.database.execute(ordered).fetchall()
         for number, (row, expected) in enumerate(zip(found, self.expected)):
             assert row == expected, f"row {number} is {row!s:.100} instead of {expected!s:.100}"
         assert len(found) == len(self.expected), f"{len(found)} rows instead of {len(self.expected)}"
-        queue = self.queue()
+        assert self.ask("SELECT count(*) FROM outbox_refused") == self.refused
+        queue, dead = self.queue(), self.dead
         assert (queue["accepted"], queue["done"], queue["dead"]) == (len(found) + dead, len(found), dead), queue
 
 
@@ -173,7 +193,7 @@ def a_large_commit_waits_for_room_and_is_resumed_by_a_standby(example: Example) 
     example.until(lambda: example.log("relay").count("(733)") > refusals)
     assert 0 < example.queue()["waiting"] <= JOBS_MAX
     example.start("standby", RELAY)
-    example.until(lambda: example.ask("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'"))
+    example.until(lambda: example.ask("SELECT count(*) FROM pg_stat_activity WHERE query ~ '^SELECT pg_try_adv'"))
     example.kill("relay")
     example.start("worker", WORKER)
     example.check()
@@ -206,7 +226,100 @@ def a_value_that_jsonb_refuses_becomes_a_dead_job(example: Example) -> None:
         status, answer = example.cluster.request("backend", "POST", "/v1/topics/orders/odd", value, "n1", content_type)
         assert status < 300, answer
     example.commit(["odd"])
-    example.check(dead=2)
+    example.dead += 2
+    example.check()
+
+
+def an_idle_relay_logs_nothing_and_lets_the_slot_advance(example: Example) -> None:
+    example.database.execute("CREATE DATABASE elsewhere")
+    starts = example.postgres.log.read_text().count("starting logical decoding")
+    with psycopg.connect(example.postgres.address, dbname="elsewhere", autocommit=True) as elsewhere:
+        elsewhere.execute("CREATE TABLE numbers AS SELECT generate_series(1, 100000)")
+    end = example.ask("SELECT pg_current_wal_flush_lsn()")
+    retained = "SELECT restart_lsn < %s FROM pg_replication_slots WHERE slot_name = 'quorate'"
+    # A slot releases the log only at the records that a checkpoint writes.
+    example.until(lambda: example.database.execute("CHECKPOINT") and not example.ask(retained, end))
+    assert example.postgres.log.read_text().count("starting logical decoding") == starts
+
+
+def numbers_keep_their_digits(example: Example) -> None:
+    example.cluster.run("queues", "put", "exact", "--select", "?orders/exact")
+    value = '{"a": 1e5000, "b": 0.10000000000000000000001, "c": "\\"é\\n"}'
+    text = example.ask("INSERT INTO outbox (path, value) VALUES ('orders/exact', %s) RETURNING value::text", value)
+    example.until(lambda: any(queue["waiting"] for queue in example.queues() if queue["queue"] == "exact"))
+    status, answer = example.cluster.request("admin", "POST", "/v1/queues/exact/take", b"{}", "n1", "application/json")
+    [job] = json.loads(answer, parse_int=str, parse_float=str)["jobs"]
+    assert job["value"] == json.loads(text, parse_int=str, parse_float=str), (status, answer)
+    # The worker cannot convert the integer.
+    example.dead += 1
+    example.commit(["after"])
+    example.check()
+
+
+def refused_rows_are_set_aside_once(example: Example) -> None:
+    example.database.execute("ALTER TABLE outbox DROP CONSTRAINT outbox_path_check, DROP CONSTRAINT outbox_value_check")
+    example.database.execute(r"SELECT pg_logical_emit_message(true, 'other', '\xff'::bytea)")
+    refused = [(f"orders/deep{depth}", "[" * depth + "]" * depth) for depth in (200, 5000)]
+    refused += [("orders//empty", "1"), ("orders/huge", json.dumps("x" * 3_000_000))]
+    # The first relay is killed while it sets a row aside.
+    example.other.execute("LOCK TABLE outbox_refused")
+    with example.database.transaction():
+        for number, row in enumerate(refused):
+            example.commit([f"beside/{number}"])
+            example.database.execute("INSERT INTO outbox (path, value) VALUES (%s, %s)", row)
+    example.until(lambda: example.ask("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'relation'"))
+    example.kill("relay")
+    example.other.commit()
+    example.start("relay", RELAY)
+    example.database.execute("INSERT INTO outbox (path, value) VALUES (%s, %s)", refused[0])
+    example.commit(["deep200"])
+    example.refused += len(refused) + 1
+    example.check()
+    found = example.database.execute("SELECT path, value FROM outbox_refused ORDER BY id").fetchall()
+    assert found == [*refused, refused[0]]
+    assert example.ask("SELECT bool_and(reason ~ '128') FROM outbox_refused WHERE path ~ 'deep'")
+
+
+def missing_permissions_set_nothing_aside(example: Example) -> None:
+    example.cluster.apply('set "DATABASE" path "orders" permissions [READ_TOPIC]')
+    example.waits_at('"code":401')
+    example.cluster.apply('set "DATABASE" path "orders" permissions [UPDATE_TOPIC]')
+    example.check()
+    # A principal that may update no topic has a lower size limit, which is no fault of the row.
+    example.cluster.apply('set "DATABASE" path "orders" permissions [READ_TOPIC]')
+    example.cluster.apply('set "DATABASE" path "cursors/outbox" permissions [SELECT_TOPIC READ_TOPIC]')
+    example.waits_at("retrying", "x" * 90_000)
+    example.cluster.apply((ROOT / "examples/postgresql/rules.txt").read_text().split("\n", 1)[1])
+    example.check()
+
+
+def the_relay_outlasts_an_outage_of_the_cluster(example: Example) -> None:
+    example.kill("worker")
+    example.database.execute("ALTER SYSTEM SET wal_sender_timeout = '3s'")
+    example.database.execute("SELECT pg_reload_conf()")
+    example.cluster.kill(*example.cluster.names)
+    example.waits_at("retrying")
+    example.until(lambda: "replication timeout" in example.postgres.log.read_text())
+    example.database.execute("ALTER SYSTEM RESET wal_sender_timeout")
+    example.database.execute("SELECT pg_reload_conf()")
+    example.commit(["later"])
+    example.cluster.start()
+    example.cluster.ready()
+    example.start("worker", WORKER)
+    example.check()
+
+
+def the_relay_outlasts_restarts_of_the_database(example: Example) -> None:
+    for how in (signal.SIGINT, signal.SIGQUIT):
+        example.kill("worker")
+        for number in range(COMMITS_PER_ROUND):
+            example.commit([f"before/{number}"])
+        example.postgres.stop(how)
+        example.postgres.start()
+        example.connect()
+        example.commit(["after"])
+        example.start("worker", WORKER)
+        example.check()
 
 
 STEPS = [
@@ -216,6 +329,12 @@ STEPS = [
     a_job_that_two_workers_insert_is_stored_once,
     a_slot_that_goes_back_repeats_nothing,
     a_value_that_jsonb_refuses_becomes_a_dead_job,
+    an_idle_relay_logs_nothing_and_lets_the_slot_advance,
+    numbers_keep_their_digits,
+    refused_rows_are_set_aside_once,
+    missing_permissions_set_nothing_aside,
+    the_relay_outlasts_an_outage_of_the_cluster,
+    the_relay_outlasts_restarts_of_the_database,
 ]
 
 
@@ -229,9 +348,9 @@ def main() -> None:
     # With the default timers, a busy machine has elections that the test has not caused.
     timers = {"cluster_election_min": "1s", "cluster_election_max": "2s"}
     with ExitStack() as resources:
-        address = resources.enter_context(started_postgres(arguments.port + 10 * NODES))
+        postgres = resources.enter_context(started_postgres(arguments.port + 10 * NODES))
         cluster = resources.enter_context(started(arguments.program, arguments.port, NODES, timers))
-        example = Example(cluster, address, resources)
+        example = Example(cluster, postgres, resources)
         for step in STEPS:
             began = time.monotonic()
             step(example)
