@@ -120,7 +120,9 @@ impl Worker {
         let resumed = async {
             let mut applied = self.context.replication.journal().applied();
             for is_paused in [true, false] {
-                applied.wait_for(|_| self.read(Queue::is_paused) == Some(is_paused)).await.ok()?;
+                while self.read(Queue::is_paused) != Some(is_paused) {
+                    applied.changed().await.ok()?;
+                }
             }
             Some(())
         };
