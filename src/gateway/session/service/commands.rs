@@ -118,6 +118,7 @@ impl Session {
                 return Ok(());
             }
             self.count_command(&parsed.command, compiling, now);
+            self.note_take(log.mark(request), &parsed.command);
             if let Some(topic) = NamedTopic::of(&parsed.command) {
                 self.commands_for(log).requests.note_topic(request, topic);
             }
@@ -229,6 +230,7 @@ impl Session {
         let request = log.mark(number);
         self.unanswered_work.answered(request, &self.context.supervisor);
         self.large_commands.remove(&request);
+        self.note_taken(request, index, outcome);
         if let Outcome::Rejected(reason @ (Rejection::StaleEpoch | Rejection::NoSuchSession)) =
             outcome
         {

@@ -11,6 +11,7 @@ mod end;
 mod event;
 mod expense;
 mod heartbeat;
+mod leases;
 mod permission;
 mod publish_rate;
 mod pulse;
@@ -35,6 +36,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
+use self::leases::Leases;
 use self::reads::ReadPermits;
 use self::unanswered_work::UnansweredWork;
 use crate::context::admission::ConnectionSlot;
@@ -107,6 +109,8 @@ pub struct Session {
     is_watched: bool,
     /// `None` unless it handles missing topics.
     reminders: Option<Box<Reminders>>,
+    /// `None` until it takes jobs.
+    leases: Option<Box<Leases>>,
 }
 
 /// The parts of a session that belong to one connection.
@@ -181,6 +185,7 @@ impl Session {
             suspended: None,
             is_watched: false,
             reminders: None,
+            leases: None,
             events,
         }
     }

@@ -17,7 +17,7 @@ use quorate_runtime::rate_limit::{Quota, RateLimiter};
 use quorate_runtime::telemetry::metrics;
 
 /// The longest wait after a write. A connection that waits is kept, also if its client has gone.
-const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(super) const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The estimated work that counts as one write.
 const WORK_PER_WRITE: usize = 1_000_000;
 /// How often principals that have their whole burst again are forgotten.
@@ -73,6 +73,7 @@ impl Session {
         self.limited_until = self.context.permits.publish_rates.record(&self.principal, rate, now);
         if self.limited_until.is_some() {
             metrics::publish_rate_limited();
+            self.keep_leases(self.limited_until, now);
         }
     }
 
