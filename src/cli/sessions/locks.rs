@@ -13,7 +13,7 @@ use rustix::process::{Pid, getppid, setsid};
 use super::failure::Failure;
 use super::lease::{Lapse, lapses};
 use super::process_group::ProcessGroup;
-use super::watchdog::{self, Watchdog};
+use super::watchdog::{self, GuardedGroup, Watchdog};
 use super::{list, output, runtime};
 use crate::output::Listing;
 use crate::profile::ProfileArguments;
@@ -229,8 +229,13 @@ fn this_program(arguments: &[&str]) -> io::Result<Command> {
     Ok(command)
 }
 
+/// Starts a process group that does not outlive this process.
+pub(crate) fn guarded_group() -> io::Result<GuardedGroup> {
+    this_program(&["locks", "watchdog"]).and_then(Watchdog::start).map(GuardedGroup::led_by)
+}
+
 /// A command for a program that Linux kills when this process ends, however it does.
-pub(crate) fn bound_to_this(program: &[String]) -> io::Result<Command> {
+fn bound_to_this(program: &[String]) -> io::Result<Command> {
     let holder = std::process::id().to_string();
     let mut command = this_program(&["locks", "become", &holder, "--"])?;
     command.args(program);

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 
-use super::process_group::ProcessGroup;
+use super::process_group::{KilledOnDrop, ProcessGroup};
 use quorate_runtime::clock::{milliseconds, since_boot};
 
 /// Between two readings of the clock: a timer does not count the time that the machine sleeps.
@@ -64,6 +64,30 @@ impl Drop for Watchdog {
     fn drop(&mut self) {
         // It may have ended by itself.
         let _ended = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+/// A process group that is killed when this value is dropped, or when this process ends. A watchdog leads the group, so a program
+/// that joins it is guarded from its start.
+#[derive(Debug)]
+pub(crate) struct GuardedGroup {
+    group: KilledOnDrop,
+    watchdog: Watchdog,
+}
+
+impl GuardedGroup {
+    pub(super) fn led_by(mut watchdog: Watchdog) -> Self {
+        watchdog.allow(watchdog.process.id(), Duration::from_millis(u64::MAX));
+        Self { group: KilledOnDrop(Some(ProcessGroup::of(&watchdog.process))), watchdog }
+    }
+
+    pub(crate) fn id(&self) -> i32 {
+        Pid::from_child(&self.watchdog.process).as_raw_nonzero().get()
+    }
+
+    /// Ends the watchdog, and leaves the other processes alone.
+    pub(crate) fn release(mut self) {
+        self.group.0.take();
     }
 }
 

@@ -3,10 +3,12 @@
 //! Texts from publishers reach the program only as the values of fixed environment variables and as its standard input.
 
 use std::cell::OnceCell;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -14,7 +16,7 @@ use tokio::sync::Notify;
 
 use crate::failure::Failure;
 use crate::profile::ProfileArguments;
-use crate::sessions::locks::bound_to_this;
+use crate::sessions::locks::guarded_group;
 use crate::{output, runtime};
 use quorate_client::{Job, JobResult, Settlement, TopicType};
 use quorate_domain::topic::value;
@@ -22,13 +24,20 @@ use quorate_runtime::supervisor::ExitCode;
 
 /// `EX_DATAERR` of `sysexits.h`.
 const REJECTS: i32 = 65;
+/// As a shell reports a command that Ctrl-C has ended.
+const INTERRUPTED: ExitCode = ExitCode(130);
+/// Wrappers such as `timeout` deliver one signal twice, so a signal within this time is not a second one.
+const ECHO_TIME: Duration = Duration::from_millis(300);
+/// Linux reads this much of a script's first line.
+const FIRST_LINE_BYTES: u64 = 256;
 
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The program reads the value from standard input. Its environment has JOB_ID, JOB_PATH, JOB_TYPE,
 JOB_HEADERS (JSON), JOB_PRINCIPAL, JOB_POSITION, JOB_ATTEMPT, JOB_REMOVED and JOB_RECEIPT.
 Exit code 0 finishes the job, 65 moves it to the dead list, and any other code retries it.
-After Ctrl-C or SIGTERM, the command waits for the running programs."
+After Ctrl-C or SIGTERM, the command waits for the running programs. A second signal kills them.
+If the command is killed, the programs and their child processes are killed too."
 )]
 pub(super) struct Work {
     /// The queue's name.
@@ -44,38 +53,46 @@ pub(super) struct Work {
 impl Work {
     pub(super) async fn run(&self, profile: &ProfileArguments) -> anyhow::Result<ExitCode> {
         let file = self.program.first().map_or("", String::as_str);
-        if !is_executable(file) {
-            return Err(Failure::usage(format!(
-                "{file} is not an executable file: check its path and permissions"
-            )));
-        }
+        check_program(file)
+            .map_err(|cause| Failure::usage(format!("cannot run {file}: {cause}")))?;
         let mut signal = std::pin::pin!(runtime::stop_signal());
         let client = tokio::select! {
             client = profile.connect_with(profile.configuration()?.renew_session(true), None) => client?,
             () = &mut signal => return Ok(ExitCode::DONE),
         };
         let failure = OnceCell::new();
-        let has_failed = Notify::new();
-        let stop = async {
-            tokio::select! {
-                () = signal => output::note("stopping after the running jobs"),
-                () = has_failed.notified() => {}
-            }
+        let stop = Notify::new();
+        let second_signal = async {
+            signal.await;
+            stop.notify_one();
+            output::note("stopping after the running jobs");
+            tokio::time::sleep(ECHO_TIME).await;
+            runtime::stop_signal().await;
         };
         let handler = async |job: Job| match self.start(&job).await {
             Ok(status) => settlement(&job, status),
             Err(error) => {
                 failure.get_or_init(|| error);
-                has_failed.notify_one();
+                stop.notify_one();
                 Settlement::new(&job.receipt, JobResult::Release)
             }
         };
-        let worked = client.work(&self.name, self.concurrency, stop, handler).await;
-        client.close().await;
-        worked?;
+        let working = async {
+            let worked = client.work(&self.name, self.concurrency, stop.notified(), handler).await;
+            client.close().await;
+            worked
+        };
+        tokio::select! {
+            worked = working => worked?,
+            () = second_signal => {
+                let text = "the running programs were killed; their jobs are retried when the leases expire";
+                return Err(Failure::with(INTERRUPTED, text));
+            }
+        }
         match failure.get() {
             Some(error) => {
-                Err(Failure::with(ExitCode::FAILED, format!("cannot run {file}: {error}")))
+                let cause = check_program(file).err().unwrap_or_else(|| explain(error));
+                Err(Failure::with(ExitCode::FAILED, format!("cannot run {file}: {cause}")))
             }
             None => Ok(ExitCode::DONE),
         }
@@ -96,10 +113,13 @@ impl Work {
         ];
         let variables = variables.map(|(name, text)| (name, text.replace('\0', "\u{fffd}")));
         // In a separate process group, the program does not get the terminal's Ctrl-C.
-        let mut child = Command::from(bound_to_this(&self.program)?)
+        let group = guarded_group()?;
+        let (file, arguments) = self.program.split_first().expect("the command line has a program");
+        let mut child = Command::new(file)
+            .args(arguments)
             .envs(variables)
             .stdin(Stdio::piped())
-            .process_group(0)
+            .process_group(group.id())
             .spawn()?;
         let input = match job.value.bytes.clone() {
             Some(number) if value_type.is_number() => {
@@ -111,7 +131,9 @@ impl Work {
             // A program need not read its input.
             let _ = stdin.write_all(&input).await;
         }
-        child.wait().await
+        let status = child.wait().await?;
+        group.release();
+        Ok(status)
     }
 }
 
@@ -126,14 +148,51 @@ fn settlement(job: &Job, status: ExitStatus) -> Settlement {
     if status.code() == Some(REJECTS) { job.reject(status) } else { job.retry(status) }
 }
 
-/// A mistyped name would otherwise use up the attempts of every job.
-fn is_executable(file: &str) -> bool {
-    let is_program = |path: &Path| {
+fn explain(error: &io::Error) -> String {
+    match rustix::io::Errno::from_io_error(error) {
+        Some(rustix::io::Errno::NOEXEC) => {
+            "it is no program for this machine; begin a script with a line such as #!/bin/sh"
+                .to_owned()
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// Returns the reason why a program cannot start. `env` reports a missing interpreter only by an exit code, which would use up the
+/// attempts of every job.
+fn check_program(file: &str) -> Result<(), String> {
+    let path = find(file).ok_or("it is not an executable file; check its path and permissions")?;
+    let mut start = Vec::new();
+    // A program can be executable without being readable.
+    let _ = File::open(path).and_then(|it| it.take(FIRST_LINE_BYTES).read_to_end(&mut start));
+    let line = std::str::from_utf8(start.split(|it| *it == b'\n').next().unwrap_or_default());
+    let Some(line) = line.ok().and_then(|it| it.strip_prefix("#!")) else { return Ok(()) };
+    if line.ends_with('\r') {
+        return Err("it has Windows line ends; convert them, for example with dos2unix".to_owned());
+    }
+    let mut words = line.split_whitespace();
+    let interpreter = match words.next() {
+        Some(env) if env.ends_with("/env") => {
+            words.next().filter(|it| !it.starts_with('-') && !it.contains('='))
+        }
+        other => other,
+    };
+    match interpreter.filter(|it| find(it).is_none()) {
+        Some(missing) => Err(format!(
+            "its interpreter {missing} is missing; install it, or correct the script's first line"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The executable file with this path or name.
+fn find(file: &str) -> Option<PathBuf> {
+    let is_program = |path: &PathBuf| {
         path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
     };
-    match file.contains('/') {
-        true => is_program(Path::new(file)),
-        false => std::env::var_os("PATH")
-            .is_none_or(|all| std::env::split_paths(&all).any(|dir| is_program(&dir.join(file)))),
+    if file.contains('/') {
+        return Some(PathBuf::from(file)).filter(is_program);
     }
+    let all = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    std::env::split_paths(&all).map(|dir| dir.join(file)).find(is_program)
 }
