@@ -7,6 +7,7 @@ use super::phase::Phase;
 use super::timers::Deadline;
 use crate::codec::{Reason, ServerPacket};
 use crate::conversation::{Cause, Exit};
+use crate::outgoing::Departure;
 use crate::reasons;
 use crate::server_reference::last_packet;
 use quorate_gateway::session::service::End;
@@ -21,6 +22,18 @@ fn reason_for_operators(exit: &Exit) -> Option<String> {
             Some("the keep-alive time passed without a packet".to_owned())
         }
         (_, reason) => reason.as_ref().map(|(_, text)| text.clone()),
+    }
+}
+
+fn departure(exit: &Exit, end: Option<&End>) -> Departure {
+    let reason = match end {
+        Some(End::Ended(ending)) => Some(reasons::of_end(ending.code)),
+        _ => exit.reason.as_ref().map(|(reason, _)| *reason),
+    };
+    match (reason, exit.cause) {
+        (Some(Reason::SHUTTING_DOWN | Reason::BUSY), _) => Departure::ByNode,
+        (_, Cause::Goodbye) => Departure::Goodbye,
+        (_, Cause::Lost | Cause::Violation) => Departure::Lost,
     }
 }
 
@@ -63,8 +76,7 @@ impl Connection {
     /// Informs the log and the client of the end.
     pub(super) async fn finish(&mut self, exit: Exit, end: Option<End>, address: Option<IpAddr>) {
         self.events = None;
-        let is_stopping = matches!(exit.reason, Some((Reason::SHUTTING_DOWN, _)));
-        self.conversation.outgoing.return_jobs(exit.cause != Cause::Goodbye && !is_stopping);
+        self.conversation.outgoing.return_jobs(departure(&exit, end.as_ref()));
         metrics::mqtt_delivery(0, -(self.in_flight as f64));
         let closing = match end {
             Some(end) => self.session.end(end),

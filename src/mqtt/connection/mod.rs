@@ -257,7 +257,9 @@ impl Connection {
                 if message.qos == Qos::AtMostOnce {
                     self.timers.collect(self.front.grouping.end_of_group(now, now_ms));
                 }
-                self.timers.limit(publish_rate::record(&self.front, &self.session, now));
+                let limited_until = publish_rate::record(&self.front, &self.session, now);
+                self.timers.limit(limited_until);
+                self.session.keep_leases(limited_until, now);
                 self.session.count_message(now);
                 self.session.activity().messages_received.add(1);
             }

@@ -13,6 +13,7 @@ use quorate_domain::command::{
 };
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::session::wills::Will;
@@ -22,7 +23,7 @@ use quorate_domain::topic::record::Topic;
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_domain::topic::value::TypedValue;
-use quorate_domain::work_queue::due_ms;
+use quorate_domain::work_queue::{due_ms, is_cancellation};
 use quorate_gateway::context::GatewayContext;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::config::settings::MissingTopic;
@@ -95,7 +96,9 @@ impl Planner<'_> {
             // The handshake has accepted the properties without a sender.
             let options = options_of(will, &value, topic, None, sender)
                 .or_else(|_| options_of(will, &value, topic, None, None))?;
-            if self.view.queues().selecting(&path).next().is_some() {
+            let cancels = is_cancellation(&options.headers)
+                && self.view.configuration().feature_level() >= FeatureLevel::SAFE_DEFAULTS;
+            if !cancels && self.view.queues().selecting(&path).next().is_some() {
                 due_ms(&options.headers, self.context.clock.wall_ms())
                     .map_err(|_| Refusal::new(ErrorCode::InvalidDelay, ErrorCode::InvalidDelay))?;
             }

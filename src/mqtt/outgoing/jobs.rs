@@ -23,7 +23,7 @@ use crate::names;
 use quorate_domain::command::{Command, TakeJobs};
 use quorate_domain::id::Index;
 use quorate_domain::security::rights::group_of;
-use quorate_domain::work_queue::{Job, JobResult, Receipt, Settlement};
+use quorate_domain::work_queue::{Job, JobResult, Queue, Receipt, Settlement};
 use quorate_gateway::queues::{await_jobs, queue_for};
 use quorate_protocol::ErrorCode;
 
@@ -39,6 +39,20 @@ const RETURN_PATIENCE: Duration = Duration::from_secs(5);
 /// The user properties that the node sets. A publisher cannot forge them.
 const PROPERTIES: [&str; 4] =
     ["quorate-job", "quorate-receipt", "quorate-attempt", "quorate-removed"];
+const DISCONNECTED: &str = "the worker disconnected";
+const LOST: &str = "the worker's connection was lost";
+/// The error of a job whose last attempt has been given back once.
+const SPARED: &str = "the worker disconnected, and may not have begun the job";
+
+/// How a worker's connection has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Departure {
+    /// The node stops, hands the client over, or cannot serve it. No job is the cause.
+    ByNode,
+    /// Libraries send DISCONNECT at a planned stop, but also when a handler fails.
+    Goodbye,
+    Lost,
+}
 
 /// The client's workers, by queue.
 #[derive(Default)]
@@ -177,13 +191,17 @@ impl Jobs {
                 let view = context.replication.shared_view();
                 let queue =
                     queue_for(context, &view, *session, name).ok().filter(|_| !filters.is_empty());
-                let Some(job) = queue.and_then(|it| {
-                    it.leased_by(receipt.lease).find(|job| job.content.position == receipt.job)
-                }) else {
+                let Some(job) = queue.and_then(|it| leased_job(it, receipt)) else {
                     settle.push(Settlement::new(receipt, JobResult::Release));
                     return false;
                 };
-                match send(job, receipt, filters, batch) {
+                let envelope = Envelope::of(&job.content.headers);
+                // An expired message is not delivered [MQTT-3.3.2-5].
+                if envelope.expires_ms.is_some_and(|it| it < batch.now_ms) {
+                    settle.push(Settlement::new(receipt, JobResult::Done));
+                    return false;
+                }
+                match send(job, envelope, receipt, filters, batch) {
                     Ok(sent) => *packet_id = Some(sent),
                     Err(reason) => {
                         settle.push(Settlement::new(receipt, JobResult::Retry).because(reason))
@@ -209,22 +227,27 @@ impl Jobs {
         }
     }
 
-    /// Returns the jobs of a connection that has ended. If the client has failed, its oldest job may be the cause, and uses an attempt.
-    pub(super) fn give_back(&mut self, recipient: &Recipient, has_failed: bool) {
+    /// Returns the jobs of a connection that has ended. The oldest job that the client still had may be the cause.
+    pub(super) fn give_back(&mut self, recipient: &Recipient, departure: Departure) {
         for (queue, Worker { phase, leased, mut settle, .. }) in std::mem::take(&mut self.workers) {
             if let Phase::Taking(unanswered, _) = phase {
                 settle.extend(unanswered);
             }
-            settle.extend(leased.into_iter().enumerate().map(|(place, job)| {
-                match has_failed && place == 0 && job.packet_id.is_some() {
-                    true => Settlement::new(job.receipt, JobResult::Retry)
-                        .because("the worker's connection was lost"),
-                    false => Settlement::new(job.receipt, JobResult::Release),
-                }
-            }));
             let Recipient { context, session, .. } = recipient;
-            let denial =
-                queue_for(context, &context.replication.shared_view(), *session, &queue).err();
+            let view = context.replication.shared_view();
+            let mut has_suspect = false;
+            for Leased { receipt, packet_id, .. } in leased {
+                // A skipped job whose lease has expired must not shield the job behind it.
+                let suspect = (view.queues().get(&queue))
+                    .filter(|_| !has_suspect && packet_id.is_some())
+                    .and_then(|it| Some((leased_job(it, &receipt)?, it.options().attempts)));
+                has_suspect |= suspect.is_some();
+                settle.push(match suspect {
+                    Some((job, attempts_max)) => departure.settlement(&receipt, job, attempts_max),
+                    None => Settlement::new(receipt, JobResult::Release),
+                });
+            }
+            let denial = queue_for(context, &view, *session, &queue).err();
             // The cluster reports these results, so it has to check the worker's roles.
             if denial.is_some_and(|it| it.code == ErrorCode::PermissionDenied) {
                 settle.iter_mut().for_each(|it| it.result = JobResult::Release);
@@ -237,11 +260,28 @@ impl Jobs {
                 // If this fails, the leases expire.
                 let _ = replication
                     .propose(
-                        &Command::TakeJobs(TakeJobs { queue, settle, max: 0 }),
+                        &Command::TakeJobs(TakeJobs { queue, settle, max: 0, from_turn: 0 }),
                         RETURN_PATIENCE,
                     )
                     .await;
             });
+        }
+    }
+}
+
+impl Departure {
+    /// The result of the oldest job. A worker that stops as planned has jobs that it has not begun, so a single DISCONNECT
+    /// does not make a job dead.
+    fn settlement(self, receipt: &Receipt, job: &Job, attempts_max: u32) -> Settlement {
+        let with = |result| Settlement::new(receipt, result);
+        let may_be_spared = matches!(job.error.as_deref(), None | Some(DISCONNECTED | LOST));
+        match self {
+            Self::ByNode => with(JobResult::Release),
+            Self::Goodbye if job.attempts >= attempts_max && may_be_spared => {
+                with(JobResult::Release).because(SPARED)
+            }
+            Self::Goodbye => with(JobResult::Retry).because(DISCONNECTED),
+            Self::Lost => with(JobResult::Retry).because(LOST),
         }
     }
 }
@@ -289,8 +329,13 @@ impl Worker {
             queue: name.to_owned(),
             settle: std::mem::take(&mut self.settle),
             max: room,
+            from_turn: 0,
         })
     }
+}
+
+fn leased_job<'a>(queue: &'a Queue, receipt: &Receipt) -> Option<&'a Job> {
+    queue.leased_by(receipt.lease).find(|job| job.content.position == receipt.job)
 }
 
 fn wait(recipient: &Recipient, name: String, room: u16) -> BoxFuture<'static, ()> {
@@ -307,6 +352,7 @@ fn wait(recipient: &Recipient, name: String, room: u16) -> BoxFuture<'static, ()
 /// Returns the packet identifier, or the reason why this client cannot receive the job.
 fn send(
     job: &Job,
+    envelope: Envelope,
     receipt: &Receipt,
     filters: &BTreeMap<String, Option<u32>>,
     batch: &mut Batch<'_>,
@@ -320,7 +366,7 @@ fn send(
     let (_, subscription_id) =
         matching.ok_or("the worker's MQTT filter does not match the path")?;
 
-    let mut properties = Envelope::of(&content.headers).properties;
+    let Envelope { mut properties, expires_ms, .. } = envelope;
     properties.0.retain(|(_, value)| !matches!(value, PropertyValue::Pair(name, _) if PROPERTIES.contains(&name.as_str())));
     let texts = [job.id(&receipt.queue), receipt.to_string(), job.attempts.to_string()];
     let own = PROPERTIES
@@ -336,7 +382,7 @@ fn send(
         payload_of(content.value.value_type, content.value.bytes.as_deref(), &content.headers);
     let message = Message {
         qos: Qos::AtLeastOnce,
-        expires_ms: NEVER,
+        expires_ms: expires_ms.unwrap_or(NEVER),
         properties: &encoded,
         payload: &payload,
     };

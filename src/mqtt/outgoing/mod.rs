@@ -34,6 +34,7 @@ use tokio::time::Instant;
 use self::batch::{Batch, Recipient};
 pub(super) use self::events::Chunks;
 use self::events::Events;
+pub(crate) use self::jobs::Departure;
 use self::jobs::Jobs;
 use self::packets::Packets;
 use self::remainder::Remainders;
@@ -274,8 +275,8 @@ impl Outgoing {
         self.jobs.answered(queue, index, &self.recipient);
     }
 
-    pub(super) fn return_jobs(&mut self, has_failed: bool) {
-        self.jobs.give_back(&self.recipient, has_failed);
+    pub(super) fn return_jobs(&mut self, departure: Departure) {
+        self.jobs.give_back(&self.recipient, departure);
     }
 
     /// Takes the client's PUBACK, PUBREC or PUBCOMP; gives the PUBREL that follows at once.
