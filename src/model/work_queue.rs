@@ -114,10 +114,11 @@ pub enum QueueAction {
     /// Ends a pause.
     #[n(1)]
     Resume,
-    /// Gives new attempts to the dead job at this position, or to the 1,000 jobs that died first.
+    /// Runs the job at this position now: it ends a delay or a backoff, takes a leased job from its worker, and gives a dead job
+    /// new attempts. Without a position, it retries the 1,000 jobs that died first.
     #[n(2)]
     Retry(#[n(0)] Option<Position>),
-    /// Deletes the dead job at this position, or the 1,000 jobs that died first.
+    /// Deletes the job at this position, whatever its state is, or the 1,000 jobs that died first.
     #[n(3)]
     Drop(#[n(0)] Option<Position>),
     /// Removes the queue if it has no jobs.

@@ -144,6 +144,7 @@ fn of_fields(command: &Command) -> Option<FeatureLevel> {
             let mut filters = put.rows.iter().map(|(filter, _)| filter);
             filters.any(|it| MappingRow::template_filter(it).is_some()).then_some(FAIR_SHARES)
         }
+        Command::TakeJobs(take) => (take.from_turn != 0).then_some(FeatureLevel::SAFE_DEFAULTS),
         Command::Transact(transaction) => transaction.steps().iter().filter_map(of_step).max(),
         _ => None,
     };

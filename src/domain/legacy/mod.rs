@@ -7,10 +7,11 @@
 //! |---|---|
 //! | this one | the rules that change the result of a command |
 //! | `levels.rs` | the level from which the log may contain a command, a property or a statement |
-//! | `followers.rs`, `prices.rs`, `shares.rs`, `rights.rs` | code that only old rules use |
+//! | `audit.rs`, `followers.rs`, `prices.rs`, `shares.rs`, `rights.rs` | code that only old rules use |
 //!
 //! A new rule is a field of [`Rules`], its line in `Rules::at`, and a scenario in `tests/`.
 
+mod audit;
 mod followers;
 mod levels;
 mod prices;
@@ -19,6 +20,7 @@ mod shares;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::audit::audit_note_of;
 pub(crate) use self::followers::follow_at_once;
 pub(crate) use self::prices::prices_for;
 pub(crate) use self::rights::keep_former_rights;
@@ -186,6 +188,14 @@ pub struct Rules {
     /// A change of the rules or a revocation reaches the sessions in pages. Earlier a change reaches all in its own command, and the
     /// host of a revocation closes them.
     pub sessions_follow_in_pages: bool,
+    /// The default backoff of a job is shortened by up to a quarter. Earlier jobs that fail together return together.
+    pub backoffs_have_jitter: bool,
+    /// Jobs whose leases expire repeatedly run one at a time. Earlier they are retried like other jobs.
+    pub crashing_jobs_run_alone: bool,
+    /// An operator can retry or drop any job by its position. Earlier the job must be dead.
+    pub jobs_are_managed_in_every_state: bool,
+    /// The delay `cancel` deletes the delayed jobs of a path. Earlier it is invalid.
+    pub delayed_jobs_can_be_cancelled: bool,
 }
 
 /// The rules of each level, by its number. A command's context holds a reference, so more rules cost an update nothing.
@@ -284,6 +294,10 @@ impl Rules {
             views_keep_order_of_values: level >= FeatureLevel::SAFE_DEFAULTS.0,
             fitting_values_are_converted: level >= FeatureLevel::SAFE_DEFAULTS.0,
             sessions_follow_in_pages: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            backoffs_have_jitter: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            crashing_jobs_run_alone: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            jobs_are_managed_in_every_state: level >= FeatureLevel::SAFE_DEFAULTS.0,
+            delayed_jobs_can_be_cancelled: level >= FeatureLevel::SAFE_DEFAULTS.0,
         }
     }
 

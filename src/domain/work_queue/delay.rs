@@ -1,4 +1,4 @@
-//! The headers that postpone a job.
+//! The headers that postpone a job, or cancel postponed jobs.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -22,15 +22,23 @@ const TIME_MS_MIN: u64 = 100_000_000_000;
 /// # Errors
 /// [`Rejection::InvalidDelay`].
 pub fn due_ms(headers: &Headers, now_ms: u64) -> Result<u64, Rejection> {
-    let header =
-        |name| headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.trim());
-    let due = match (header(DELAY_HEADER), header(AT_HEADER)) {
+    let due = match (header(headers, DELAY_HEADER), header(headers, AT_HEADER)) {
         (None, None) => Some(now_ms),
         (Some(delay), None) => duration_ms(delay).and_then(|it| it.checked_add(now_ms)),
         (None, Some(time)) => time_ms(time),
         (Some(_), Some(_)) => None,
     };
     due.filter(|due| due.saturating_sub(now_ms) <= DELAY_MS_MAX).ok_or(Rejection::InvalidDelay)
+}
+
+/// Whether a value with these headers cancels the delayed jobs of its path. [`due_ms`] refuses such headers.
+#[must_use]
+pub fn is_cancellation(headers: &Headers) -> bool {
+    header(headers, DELAY_HEADER) == Some("cancel") && header(headers, AT_HEADER).is_none()
+}
+
+fn header<'a>(headers: &'a Headers, name: &str) -> Option<&'a str> {
+    headers.iter().find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1.trim())
 }
 
 fn duration_ms(text: &str) -> Option<u64> {

@@ -1,6 +1,7 @@
 //! The indexes of a queue's jobs. They follow from the jobs, and are not stored.
 
 use imbl::OrdSet;
+use smol_str::SmolStr;
 
 use super::{Job, JobState};
 use crate::hash::ItemSum;
@@ -17,11 +18,18 @@ pub(super) struct Indexes {
     by_path: OrdSet<(TopicPath, u64, Position)>,
     /// The leased jobs by command and turn.
     pub(super) leased: OrdSet<(Index, u64, Position)>,
-    /// The ends of leases and backoffs, in log time.
+    /// The ends of leases, and of the backoffs of jobs that are no suspects, in log time.
     pub(super) timers: OrdSet<(u64, Position)>,
+    /// The ends of the backoffs of suspects, in log time.
+    pub(super) suspects: OrdSet<(u64, Position)>,
+    /// The suspects that are waiting or leased. No backoff of a suspect ends while there is one.
+    pub(super) active_suspects: OrdSet<Position>,
     /// The ends of delays, in wall time.
     pub(super) delayed: OrdSet<(u64, Position)>,
-    pub(super) dead: OrdSet<Position>,
+    /// The delayed jobs by path and principal.
+    delayed_by_path: OrdSet<(TopicPath, SmolStr, Position)>,
+    /// All jobs by the number of their state.
+    by_state: OrdSet<(u8, Position)>,
     /// The dead jobs by the log time of their last attempt.
     pub(super) deaths: OrdSet<(u64, Position)>,
     pub(super) error_bytes: u64,
@@ -56,17 +64,25 @@ impl Indexes {
     pub(super) fn set_state(&mut self, job: &Job, is_ordered: bool, is_present: bool) {
         let position = job.content.position;
         let turn = job.turn.unwrap_or_default();
+        set(&mut self.by_state, (job.state as u8, position), is_present);
+        if job.is_suspect() && matches!(job.state, JobState::Waiting | JobState::Leased) {
+            set(&mut self.active_suspects, position, is_present);
+        }
         match job.state {
-            JobState::Delayed => set(&mut self.delayed, (job.due_ms, position), is_present),
+            JobState::Delayed => {
+                set(&mut self.delayed, (job.due_ms, position), is_present);
+                let key = (job.content.path.clone(), job.content.principal.clone(), position);
+                set(&mut self.delayed_by_path, key, is_present);
+            }
+            JobState::Backoff if job.is_suspect() => {
+                set(&mut self.suspects, (job.until_ms, position), is_present);
+            }
             JobState::Waiting if is_ordered && is_present => {}
             JobState::Waiting => set(&mut self.ready, (turn, position), is_present),
             JobState::Leased | JobState::Backoff => {
                 set(&mut self.timers, (job.until_ms, position), is_present)
             }
-            JobState::Dead => {
-                set(&mut self.dead, position, is_present);
-                set(&mut self.deaths, (job.until_ms, position), is_present);
-            }
+            JobState::Dead => set(&mut self.deaths, (job.until_ms, position), is_present),
         }
         if let (JobState::Leased, Some((lease, _))) = (job.state, &job.lease) {
             set(&mut self.leased, (*lease, turn, position), is_present);
@@ -78,6 +94,31 @@ impl Indexes {
             self.sum.remove(job.item());
             self.error_bytes -= job.error_bytes();
         }
+    }
+
+    /// The positions of the jobs in a state, in order.
+    pub(super) fn in_state(
+        &self,
+        state: JobState,
+        after: Option<Position>,
+    ) -> impl Iterator<Item = Position> {
+        self.by_state
+            .range((state as u8, after.unwrap_or(Position::START))..)
+            .take_while(move |it| it.0 == state as u8)
+            .map(|it| it.1)
+            .filter(move |it| Some(*it) != after)
+    }
+
+    /// The delayed jobs that a principal has published to a path.
+    pub(super) fn delayed_of(
+        &self,
+        path: &TopicPath,
+        principal: &SmolStr,
+    ) -> impl Iterator<Item = Position> {
+        self.delayed_by_path
+            .range((path.clone(), principal.clone(), Position::START)..)
+            .take_while(move |it| it.0 == *path && it.1 == *principal)
+            .map(|it| it.2)
     }
 
     /// The turns and positions of the jobs of a path in an ordered queue.

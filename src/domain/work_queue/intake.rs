@@ -1,4 +1,4 @@
-//! Decides whether a queue has room for a new job, and adds the job.
+//! Decides whether a queue has room for a new job, and adds the job. A cancellation deletes delayed jobs instead.
 
 use smol_str::SmolStr;
 
@@ -125,6 +125,43 @@ impl QueueTable {
                     queue.add(job.clone());
                 }
             });
+        }
+        Ok(())
+    }
+
+    /// Deletes all delayed jobs that have the path and the principal of a cancellation from the queues with these names, or none.
+    /// `cancelled` is the number of jobs that the command has deleted so far.
+    pub(crate) fn cancel(
+        &mut self,
+        names: &[SmolStr],
+        cancellation: &JobContent,
+        publisher: Publisher,
+        cancelled: &mut usize,
+    ) -> Result<(), Exceeded> {
+        let JobContent { path, principal, .. } = cancellation;
+        let chosen: Vec<(&SmolStr, Position)> = names
+            .iter()
+            .filter_map(|name| Some((name, self.get(name)?)))
+            .flat_map(|(name, queue)| {
+                queue.indexes.delayed_of(path, principal).map(move |it| (name, it))
+            })
+            .take(Limit::CancelledJobs.fixed() + 1)
+            .collect();
+        if *cancelled + chosen.len() <= Limit::CancelledJobs.fixed() {
+            *cancelled += chosen.len();
+            for (name, position) in chosen {
+                self.change(name, |queue| queue.discard(position));
+            }
+        } else if publisher.may_be_refused {
+            return Err(Limit::CancelledJobs.exceeded());
+        } else {
+            // Nobody can receive the refusal of a will, so it is counted like a will for which the queue has no room.
+            for name in names {
+                self.change(name, |queue| {
+                    queue.totals.accepted += 1;
+                    queue.totals.dropped += 1;
+                });
+            }
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 use smol_str::{SmolStr, format_smolstr};
 
+use super::ERROR_BYTES_MAX;
 use crate::hash::{ItemKind, digest, item};
 use crate::id::{Index, Position, TopicId};
 use crate::topic::headers::Headers;
@@ -15,6 +16,13 @@ use crate::topic::value::{TypedValue, own};
 
 /// The estimated memory of a job with its places in the indexes, without its texts and its value.
 pub(crate) const JOB_BYTES: u64 = 800;
+
+/// The error that marks a job as a suspect. It is part of the state, so a change needs a feature level.
+pub(super) const SUSPECT_ERROR: &str = "the lease expired, so this job may have crashed or blocked its worker. \
+    Until a worker reports its result, the job is a suspect. The queue runs its suspects one at a time, each in a batch of its own, \
+    so that a job that crashes workers does not use up the attempts of the others";
+// A worker's error is cut to a shorter length at every feature level, so no worker can set the mark.
+const _: () = assert!(SUSPECT_ERROR.len() > ERROR_BYTES_MAX);
 
 /// The part of a job that never changes.
 #[derive(Debug, Clone)]
@@ -143,6 +151,27 @@ impl Job {
         let Position { index, ordinal } = self.content.position;
         let origin = self.content.origin ^ digest(queue.as_bytes());
         format!("{origin:016x}-{}-{}-{ordinal}", index.entry(), index.offset())
+    }
+
+    /// The principal that holds the lease now. It is empty for a webhook and for an anonymous worker.
+    #[must_use]
+    pub fn worker(&self) -> Option<&str> {
+        self.lease.as_ref().filter(|_| self.state == JobState::Leased).map(|it| it.1.as_str())
+    }
+
+    /// The time until the end of its delay, backoff or lease. It is 0 for a suspect that only waits for other suspects.
+    #[must_use]
+    pub fn remaining_ms(&self, log_time_ms: u64, wall_time_ms: u64) -> Option<u64> {
+        match self.state {
+            JobState::Delayed => Some(self.due_ms.saturating_sub(wall_time_ms)),
+            JobState::Leased | JobState::Backoff => Some(self.until_ms.saturating_sub(log_time_ms)),
+            JobState::Waiting | JobState::Dead => None,
+        }
+    }
+
+    /// Whether the job may have crashed its worker, and therefore runs apart from other such jobs.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.error.as_deref() == Some(SUSPECT_ERROR)
     }
 
     pub(super) fn error_bytes(&self) -> u64 {

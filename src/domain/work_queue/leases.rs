@@ -2,14 +2,16 @@
 
 use smol_str::SmolStr;
 
+use super::job::SUSPECT_ERROR;
 use super::{
     BATCH_JOBS_MAX, DELAY_MS_MAX, ERROR_BYTES_MAX, Job, JobOrder, JobResult, JobState, Queue,
     Receipt, Settlement,
 };
 use crate::context::Context;
+use crate::hash::{ItemKind, item};
 use crate::id::Position;
-use crate::limits::PAGE_ITEMS_MAX;
 
+const EXPIRED_ERROR: &str = "the lease expired";
 const BACKOFF_MS_MIN: u64 = 1_000;
 const BACKOFF_MS_MAX: u64 = 3_600_000;
 /// A batch ends before it exceeds this size, so that it fits into one reply in every protocol. Its first job can be larger.
@@ -46,17 +48,30 @@ impl Queue {
         })
     }
 
-    /// Leases up to `most` ready jobs, and returns their number.
-    pub(crate) fn take(&mut self, most: u16, worker: &str, context: &Context) -> u32 {
+    /// Leases up to `most` ready jobs from a turn on, and returns their number. A suspect is alone in its batch.
+    pub(crate) fn take(
+        &mut self,
+        most: u16,
+        from_turn: u64,
+        worker: &str,
+        context: &Context,
+    ) -> u32 {
         #[cfg(feature = "fuzzing")]
         if IGNORES_ORDER.get() {
             let waiting = self.jobs().filter(|it| it.state == JobState::Waiting);
             self.indexes.ready =
                 waiting.filter_map(|it| Some((it.turn?, it.content.position))).collect();
         }
-        let ready = self.indexes.ready.iter().take(if self.is_paused { 0 } else { most.into() });
+        let most = if self.is_paused { 0 } else { usize::from(most) };
+        let ready = self.indexes.ready.range((from_turn, Position::START)..).take(most);
+        let mut has_suspect = false;
         let chosen: Vec<_> = Self::batch(ready.filter_map(|it| self.job(it.1)))
-            .map(|it| it.content.position)
+            .enumerate()
+            .take_while(|(place, job)| {
+                has_suspect |= job.is_suspect();
+                *place == 0 || !has_suspect
+            })
+            .map(|(_, job)| job.content.position)
             .collect();
         let until_ms = context.log_time_ms.saturating_add(self.options().lease_ms);
         let worker = SmolStr::new(worker);
@@ -94,7 +109,7 @@ impl Queue {
         &mut self,
         settlement: &Settlement,
         worker: Option<&str>,
-        now_ms: u64,
+        context: &Context,
     ) -> bool {
         let Some(job) = settlement.receipt.parse().ok().and_then(|it| self.job_of(&it, worker))
         else {
@@ -106,15 +121,17 @@ impl Queue {
             JobResult::Done => self.finish(position),
             _ if job.state == JobState::Dead => return false,
             JobResult::Extend => {
-                let until_ms =
-                    now_ms.saturating_add(delay_ms.unwrap_or_else(|| self.options().lease_ms));
+                let lease_ms = delay_ms.unwrap_or_else(|| self.options().lease_ms);
+                let until_ms = context.log_time_ms.saturating_add(lease_ms);
                 self.change(position, |job| {
                     job.state = JobState::Leased;
                     job.until_ms = until_ms;
                 });
             }
             result => {
-                self.end_attempt(position, result, delay_ms, settlement.error.as_deref(), now_ms);
+                let error = settlement.error.as_deref();
+                let error = error.and_then(|it| it.get(..it.floor_char_boundary(ERROR_BYTES_MAX)));
+                self.end_attempt(position, result, delay_ms, error, context);
                 self.change(position, |job| job.lease = None);
             }
         }
@@ -127,17 +144,20 @@ impl Queue {
         result: JobResult,
         delay_ms: Option<u64>,
         error: Option<&str>,
-        now_ms: u64,
+        context: &Context,
     ) {
-        let has_successor = |job: &Job| self.indexes.of_path(&job.content.path).nth(1).is_some();
-        if self.options().order == JobOrder::Latest && self.job(position).is_some_and(has_successor)
-        {
+        if self.is_superseded(position) {
             return self.discard(position);
         }
-        let attempts_max = self.options().attempts;
+        let (attempts_max, now_ms) = (self.options().attempts, context.log_time_ms);
         self.change(position, |job| {
-            if let Some(error) = error {
-                job.error = error.get(..error.floor_char_boundary(ERROR_BYTES_MAX)).map(Into::into);
+            if job.is_suspect() {
+                // A worker that releases a job has not run it, so the job remains a suspect.
+                if result != JobResult::Release {
+                    job.error = Some(error.unwrap_or(EXPIRED_ERROR).into());
+                }
+            } else if let Some(error) = error {
+                job.error = Some(error.into());
             }
             let backoff_ms = if result == JobResult::Release {
                 job.attempts = job.attempts.saturating_sub(1);
@@ -148,13 +168,29 @@ impl Queue {
                 job.until_ms = now_ms;
                 return;
             } else {
-                BACKOFF_MS_MIN
-                    .saturating_mul(2_u64.saturating_pow(job.attempts.saturating_sub(1)))
-                    .min(BACKOFF_MS_MAX)
+                default_backoff_ms(job, context)
             };
             job.until_ms = now_ms.saturating_add(delay_ms.unwrap_or(backoff_ms));
-            job.state = if job.until_ms > now_ms { JobState::Backoff } else { JobState::Waiting };
+            // A released suspect must wait for the other suspects too.
+            let must_wait = job.until_ms > now_ms || job.is_suspect();
+            job.state = if must_wait { JobState::Backoff } else { JobState::Waiting };
         });
+    }
+
+    /// Whether a `latest` queue has a newer job for the path of a job that has begun.
+    pub(super) fn is_superseded(&self, position: Position) -> bool {
+        let has_successor = |job: &Job| self.indexes.of_path(&job.content.path).nth(1).is_some();
+        self.options().order == JobOrder::Latest && self.job(position).is_some_and(has_successor)
+    }
+
+    /// The error of a job whose lease has expired. One killed worker makes no suspects unless their last attempt is next, and
+    /// the lease of a webhook expires only because of its node.
+    fn expiry_error(&self, job: &Job, context: &Context) -> &'static str {
+        let attempts_left = self.options().attempts.saturating_sub(job.attempts);
+        let is_suspect = context.rules.crashing_jobs_run_alone
+            && !self.options().webhook
+            && (attempts_left == 1 || attempts_left > 1 && job.attempts >= 2);
+        if is_suspect { SUSPECT_ERROR } else { EXPIRED_ERROR }
     }
 
     pub(crate) fn discard(&mut self, position: Position) {
@@ -176,9 +212,12 @@ impl Queue {
     /// A job whose lease, backoff or delay has ended.
     pub(super) fn next_due(&self, log_time_ms: u64, wall_time_ms: u64) -> Option<&Job> {
         let timer = self.indexes.timers.get_min().filter(|it| it.0 <= log_time_ms);
-        self.job(
-            timer.or_else(|| self.indexes.delayed.get_min().filter(|it| it.0 <= wall_time_ms))?.1,
-        )
+        let suspect = || {
+            let first = self.indexes.suspects.get_min();
+            first.filter(|it| it.0 <= log_time_ms && self.indexes.active_suspects.is_empty())
+        };
+        let delayed = || self.indexes.delayed.get_min().filter(|it| it.0 <= wall_time_ms);
+        self.job(timer.or_else(suspect).or_else(delayed)?.1)
     }
 
     /// Moves up to `most` jobs on whose time has come.
@@ -190,29 +229,25 @@ impl Queue {
             let position = job.content.position;
             match job.state {
                 JobState::Delayed => self.start(position, context.wall_time_ms),
-                JobState::Leased => self.end_attempt(
-                    position,
-                    JobResult::Retry,
-                    None,
-                    Some("the lease expired"),
-                    context.log_time_ms,
-                ),
+                JobState::Leased => {
+                    let error = self.expiry_error(job, context);
+                    self.end_attempt(position, JobResult::Retry, None, Some(error), context);
+                }
                 _ => self.change(position, |job| job.state = JobState::Waiting),
             }
         }
     }
+}
 
-    /// The dead job at a position, or the page of jobs that died first. A retried job that dies again thus comes last.
-    pub(crate) fn choose_dead(&self, wanted: Option<Position>) -> Vec<Position> {
-        let dead = &self.indexes.dead;
-        match wanted {
-            Some(position) => dead.contains(&position).then_some(position).into_iter().collect(),
-            None => self.indexes.deaths.iter().take(PAGE_ITEMS_MAX).map(|it| it.1).collect(),
-        }
+/// The backoff doubles with each attempt. Its jitter of up to a quarter separates jobs that have failed together.
+fn default_backoff_ms(job: &Job, context: &Context) -> u64 {
+    let full_ms = BACKOFF_MS_MIN
+        .saturating_mul(2_u64.saturating_pow(job.attempts.saturating_sub(1)))
+        .min(BACKOFF_MS_MAX);
+    if !context.rules.backoffs_have_jitter {
+        return full_ms;
     }
-
-    /// Returns whether anything has changed.
-    pub(crate) fn set_paused(&mut self, is_paused: bool) -> bool {
-        std::mem::replace(&mut self.is_paused, is_paused) != is_paused
-    }
+    let Position { index, ordinal } = job.content.position;
+    full_ms
+        - item(ItemKind::Job, [index.0, ordinal.into(), job.attempts.into()]) % (full_ms / 4 + 1)
 }

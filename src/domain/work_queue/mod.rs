@@ -15,13 +15,14 @@ mod indexes;
 mod intake;
 mod job;
 mod leases;
+mod management;
 mod pattern;
 mod pool;
 mod queue;
 mod table;
 
 pub use self::definition::Definition;
-pub use self::delay::{AT_HEADER, DELAY_HEADER, due_ms};
+pub use self::delay::{AT_HEADER, DELAY_HEADER, due_ms, is_cancellation};
 pub(crate) use self::intake::Publisher;
 pub(crate) use self::job::JOB_BYTES;
 pub use self::job::{Job, JobContent, JobState};

@@ -29,7 +29,7 @@ pub struct Totals {
     /// Jobs for which the queue had no room.
     #[n(3)]
     pub dropped: u64,
-    /// Jobs that a later value has replaced, and dead jobs that an operator has deleted.
+    /// Jobs that a later value has replaced or cancelled, and jobs that an operator has deleted.
     #[n(4)]
     pub discarded: u64,
 }
@@ -99,13 +99,13 @@ impl Queue {
 
     #[must_use]
     pub fn counts(&self) -> Counts {
-        let Indexes { by_turn, leased, timers, delayed, dead, .. } = &self.indexes;
+        let Indexes { by_turn, leased, timers, suspects, delayed, deaths, .. } = &self.indexes;
         Counts {
             delayed: delayed.len() as u64,
-            waiting: (by_turn.len() - timers.len()) as u64,
+            waiting: (by_turn.len() - timers.len() - suspects.len()) as u64,
             leased: leased.len() as u64,
-            retrying: (timers.len() - leased.len()) as u64,
-            dead: dead.len() as u64,
+            retrying: (timers.len() - leased.len() + suspects.len()) as u64,
+            dead: deaths.len() as u64,
         }
     }
 
@@ -113,6 +113,12 @@ impl Queue {
     #[must_use]
     pub fn ready(&self) -> u64 {
         if self.is_paused { 0 } else { self.indexes.ready.len() as u64 }
+    }
+
+    /// The turn of the ready job with this number, counted from 0. The search takes `nth` steps.
+    #[must_use]
+    pub fn turn_of_ready(&self, nth: usize) -> Option<u64> {
+        self.indexes.ready.iter().nth(nth).filter(|_| !self.is_paused).map(|it| it.0)
     }
 
     #[must_use]
@@ -137,7 +143,8 @@ impl Queue {
         oldest.map_or(0, |job| now_ms.saturating_sub(job.due_ms))
     }
 
-    pub(super) fn job(&self, position: Position) -> Option<&Job> {
+    #[must_use]
+    pub fn job(&self, position: Position) -> Option<&Job> {
         self.jobs.get(&position).map(|it| &**it)
     }
 
@@ -152,9 +159,16 @@ impl Queue {
         leased.take_while(move |it| it.0 == lease).filter_map(|it| self.job(it.2))
     }
 
-    pub fn dead_after(&self, after: Option<Position>) -> impl Iterator<Item = &Job> {
-        let first = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.indexes.dead.range((first, Bound::Unbounded)).filter_map(|it| self.job(*it))
+    /// The jobs after a position, in one state or in all, by position.
+    pub fn jobs_after(
+        &self,
+        state: Option<JobState>,
+        after: Option<Position>,
+    ) -> impl Iterator<Item = &Job> {
+        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let all = state.is_none().then(|| self.jobs.range(range).map(|(_, job)| &**job));
+        let positions = state.map(|it| self.indexes.in_state(it, after)).into_iter().flatten();
+        all.into_iter().flatten().chain(positions.filter_map(|it| self.job(it)))
     }
 
     /// The receipt of a leased job.

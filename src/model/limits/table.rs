@@ -137,6 +137,8 @@ limits! {
         "work queues", "use narrower selectors";
     Receipts = "receipts", Item("request"), Fixed(256),
         "receipts", "send several smaller requests";
+    CancelledJobs = "cancelled_jobs", Item("request"), Fixed(1_000),
+        "cancelled jobs", "give each delayed job its own path, or drop jobs by position";
     LargeBodies = "large_bodies", Item("HTTP connection"), Fixed(8),
         "large bodies at a time", "wait for the earlier responses";
     HttpSessions = "http_sessions", Item("node"), Fixed(1_024),

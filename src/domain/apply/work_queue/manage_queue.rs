@@ -1,4 +1,4 @@
-//! Pause, resume or remove a work queue, or retry or drop its dead jobs.
+//! Pause, resume or remove a work queue, or retry or drop its jobs.
 
 use bytes::Bytes;
 
@@ -78,14 +78,21 @@ impl CommandRules for ManageQueue {
 
 impl ManageQueue {
     fn phrase(&self) -> String {
+        let name = self.name.escape_debug();
         let verb = match self.action {
+            QueueAction::Retry(Some(job)) => {
+                return format!("retry the job {job} of the queue {name}");
+            }
+            QueueAction::Drop(Some(job)) => {
+                return format!("drop the job {job} of the queue {name}");
+            }
             QueueAction::Pause => "pause",
             QueueAction::Resume => "resume",
-            QueueAction::Retry(_) => "retry dead jobs of",
-            QueueAction::Drop(_) => "drop dead jobs of",
+            QueueAction::Retry(None) => "retry dead jobs of",
+            QueueAction::Drop(None) => "drop dead jobs of",
             QueueAction::Remove | QueueAction::RemoveWithJobs => "remove",
         };
-        format!("{verb} the queue {}", self.name.escape_debug())
+        format!("{verb} the queue {name}")
     }
 
     pub(crate) fn apply(self, queues: &mut QueueTable, context: &Context) -> Decision {
@@ -103,10 +110,10 @@ impl ManageQueue {
                 Ok(if has_changed == Some(true) { Outcome::Done } else { Outcome::Unchanged })
             }
             QueueAction::Retry(wanted) | QueueAction::Drop(wanted) => {
-                let chosen = queue.choose_dead(wanted);
+                let chosen = queue.choose(wanted, context);
                 for position in &chosen {
                     queues.change(&name, |queue| match action {
-                        QueueAction::Retry(_) => queue.start(*position, context.wall_time_ms),
+                        QueueAction::Retry(_) => queue.retry(*position, context.wall_time_ms),
                         _ => queue.discard(*position),
                     });
                 }

@@ -28,15 +28,26 @@ pub struct TakeJobs {
     pub queue: String,
     pub settle: Vec<Settlement>,
     pub max: u16,
+    /// The take begins at the first ready job whose turn is at least this. The cluster uses it to probe a webhook with different
+    /// jobs. It is stored only if it is not 0.
+    pub from_turn: u64,
 }
 
 impl StoredCommand for TakeJobs {
     fn write(&self) -> Packed {
-        pack_cbor(&(&self.queue, &self.settle, &self.max))
+        match self.from_turn {
+            0 => pack_cbor(&(&self.queue, &self.settle, &self.max)),
+            from_turn => pack_cbor(&(&self.queue, &self.settle, &self.max, from_turn)),
+        }
     }
 
     fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        read_cbor(bytes).map(|(queue, settle, max)| Self { queue, settle, max })
+        if let Ok((queue, settle, max)) = read_cbor(bytes) {
+            return Ok(Self { queue, settle, max, from_turn: 0 });
+        }
+        let (queue, settle, max, from_turn) = read_cbor(bytes)?;
+        let take = Self { queue, settle, max, from_turn };
+        (take.from_turn != 0).then_some(take).ok_or(CommandError::Malformed)
     }
 
     fn sample() -> Self {
@@ -44,7 +55,7 @@ impl StoredCommand for TakeJobs {
             delay_ms: Some(5),
             ..Settlement::new("billing:7.1:9.0", JobResult::Retry).because("busy")
         };
-        Self { queue: "billing".to_owned(), settle: vec![retry], max: 3 }
+        Self { queue: "billing".to_owned(), settle: vec![retry], max: 3, from_turn: 0 }
     }
 
     fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
@@ -58,7 +69,12 @@ impl StoredCommand for TakeJobs {
         };
         let receipt =
             format!("{queue}:{}.0.{}:{}.0", choices.byte(), choices.below(2), choices.byte());
-        Self { queue, settle: vec![Settlement::new(receipt, result)], max: choices.below(4).into() }
+        Self {
+            queue,
+            settle: vec![Settlement::new(receipt, result)],
+            max: choices.below(4).into(),
+            from_turn: 0,
+        }
     }
 }
 
@@ -124,14 +140,12 @@ impl TakeJobs {
             configuration,
         )?;
         let outcome = queues.change(&self.queue, |queue| {
-            let stale = self
-                .settle
-                .iter()
-                .filter(|it| !queue.settle(it, worker, context.log_time_ms))
-                .count() as u32;
+            let stale =
+                self.settle.iter().filter(|it| !queue.settle(it, worker, context)).count() as u32;
             // A node may not know yet that the queue has lost its webhook.
             let most = if worker.is_some() || queue.options().webhook { self.max } else { 0 };
-            Outcome::Jobs { count: queue.take(most, worker.unwrap_or_default(), context), stale }
+            let count = queue.take(most, self.from_turn, worker.unwrap_or_default(), context);
+            Outcome::Jobs { count, stale }
         });
         outcome.ok_or(Rejection::NoSuchQueue)
     }

@@ -3,6 +3,7 @@
 mod mappings;
 mod messages;
 mod pages;
+mod queues;
 mod resources;
 mod rights;
 mod safe_defaults;
@@ -114,6 +115,10 @@ scenarios! {
     views::full_view_queue_refuses, 9: (None, false) => (Some(Rejection::Overloaded), true);
     views::views_keep_order_of_values, 9: ["stored"] => ["message", "stored"];
     pages::sessions_follow_in_pages, 9: 0 => 1;
+    queues::backoffs_have_jitter, 9: false => true;
+    queues::crashing_jobs_run_alone, 9: 8 => 1;
+    queues::jobs_are_managed_in_every_state, 9: (8, true) => (7, false);
+    queues::delayed_jobs_can_be_cancelled, 9: (Some(Rejection::InvalidDelay), 9) => (None, 8);
     topics::fitting_values_are_converted, 9:
         [Some(Rejection::IncompatibleValue), Some(Rejection::UnsatisfiedConstraint)] => [None, None];
 }

@@ -22,7 +22,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::topic::headers::Headers;
 use crate::topic::path::TopicPath;
 use crate::topic::value::TypedValue;
-use crate::work_queue::{JOB_BYTES, JobContent, Publisher, due_ms};
+use crate::work_queue::{JOB_BYTES, JobContent, Publisher, due_ms, is_cancellation};
 
 /// The largest job without its value.
 const EMPTY_JOB_BYTES_MAX: u64 =
@@ -89,10 +89,10 @@ impl Machine {
             .and_then(|_| self.class_of(context.origin.session))
             .unwrap_or(ClientClass::EndUser);
         let publisher = Publisher { class, room_bytes, may_be_refused };
-        let added = effects
-            .own()
-            .iter()
-            .try_for_each(|event| self.add_job(event, &authors, is_by_cluster, publisher, context));
+        let mut cancelled = 0;
+        let added = effects.own().iter().try_for_each(|event| {
+            self.add_job(event, &authors, is_by_cluster, publisher, &mut cancelled, context)
+        });
         let (Err((reason, path)), Some(before)) = (added, before) else { return Ok(outcome) };
 
         self.roll_back(before, stream, effects);
@@ -148,10 +148,12 @@ impl Machine {
         room_bytes: u64,
         context: &Context,
     ) -> bool {
+        // A cancellation counts as invalid here, because it can exceed its limit.
         let is_invalid = |headers: &Headers| due_ms(headers, context.wall_time_ms).is_err();
         let has_invalid_delay = || match command {
             Command::UpdateWith(it) => is_invalid(&it.options.headers),
             Command::PublishMessage(it) => is_invalid(&it.options.headers),
+            Command::SetOrAdd(it) => is_invalid(&it.options.headers),
             _ => false,
         };
         let may_refuse = |path: &TopicPath, jobs: usize| {
@@ -182,6 +184,7 @@ impl Machine {
         authors: &Authors,
         is_by_cluster: bool,
         publisher: Publisher,
+        cancelled: &mut usize,
         context: &Context,
     ) -> Result<(), Refusal> {
         let (topic, published) = match &event.effect {
@@ -220,6 +223,10 @@ impl Machine {
             policy: if let Authors::Policy(_, topic) = authors { Some(*topic) } else { None },
         };
         let refusal = |reason| (reason, topic.path.clone());
+        if context.rules.delayed_jobs_can_be_cancelled && is_cancellation(&content.headers) {
+            let result = self.queues.cancel(&names, &content, publisher, cancelled);
+            return result.map_err(|exceeded| refusal(exceeded.into()));
+        }
         if publisher.may_be_refused {
             due_ms(&content.headers, context.wall_time_ms).map_err(refusal)?;
         }

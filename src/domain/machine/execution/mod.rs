@@ -20,7 +20,7 @@ use crate::command::{Command, DeriveTopics, RequestKey, Sender, SetWill};
 use crate::context::{Context, Effects};
 use crate::effect::Event;
 use crate::id::{Index, SessionId};
-use crate::legacy::{Rules, keep_former_rights};
+use crate::legacy::{Rules, audit_note_of, keep_former_rights};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::node::capacity::StateLimit;
 use crate::outcome::{Outcome, Rejection};
@@ -207,10 +207,7 @@ impl Machine {
             Err(reason) => return Outcome::Rejected(reason),
         };
         let mut effects = Effects::new(events, context);
-        let note = match context.rules.keeps_audit_trail {
-            true => command.audit_note(context.origin.session, &self.sessions),
-            false => None,
-        };
+        let note = audit_note_of(&command, context.origin.session, &self.sessions, context.rules);
         let catch_up = match &command {
             Command::PutView(_) | Command::RemoveView(_) => CatchUp::WithinEntry,
             Command::DeriveTopics(DeriveTopics { work }) => CatchUp::With(*work as usize),

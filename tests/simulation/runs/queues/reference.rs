@@ -12,8 +12,9 @@ use quorate::domain::id::{Index, Position};
 use quorate::domain::machine::Machine;
 use quorate::domain::outcome::{Outcome, Rejection};
 use quorate::domain::work_queue::{JobResult, JobState, Receipt, Settlement};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::books::{LEASE_MS, ORDERED, Order, Terms, number_in};
+use super::books::{LEASE_MS, ORDERED, Order, QUEUES, Terms, number_in};
 use crate::replay::{Replay, Replayed};
 use crate::runs::{Exercised, count};
 
@@ -27,11 +28,13 @@ pub(super) const REVIVED: &str = "retried dead job";
 pub(super) const REPEATED: &str = "take or transaction repeated in the log";
 
 const FIRST_BACKOFF_MS: u64 = 1_000;
+const JITTER_SEED: u64 = 91;
 
 /// A job that is not finished.
 #[derive(Debug)]
 struct Job<'a> {
     number: usize,
+    position: Position,
     order: &'a Order,
     state: JobState,
     turn: u64,
@@ -40,6 +43,7 @@ struct Job<'a> {
     until_ms: u64,
     /// The lease whose receipt is valid.
     lease: Option<Index>,
+    is_suspect: bool,
 }
 
 /// What has happened to the jobs, by their numbers.
@@ -143,12 +147,14 @@ impl Reference<'_> {
             self.turns += 1;
             let job = Job {
                 number,
+                position: event.position,
                 order,
                 state: if order.delay_ms.is_some() { JobState::Delayed } else { JobState::Waiting },
                 turn: self.turns,
                 attempts: 0,
                 until_ms: after.wall_time_ms() + order.delay_ms.unwrap_or(0),
                 lease: None,
+                is_suspect: false,
             };
             self.jobs.insert(event.position, job);
             self.fates.accepted.push((number, command.index));
@@ -163,6 +169,7 @@ impl Reference<'_> {
         line.sort_by_key(|it| it.1.turn);
         let mut paths = BTreeSet::new();
         let mut taken = 0;
+        let mut has_suspect = false;
         for (position, job) in line {
             let order = job.order;
             let is_blocked = queue == ORDERED && !paths.insert(&order.path);
@@ -170,7 +177,8 @@ impl Reference<'_> {
                 continue;
             }
             count(self.exercised, BLOCKED, is_blocked);
-            if !is_blocked {
+            has_suspect |= !is_blocked && job.is_suspect;
+            if !is_blocked && (taken == 0 || !has_suspect) {
                 job.state = JobState::Leased;
                 job.attempts += 1;
                 job.until_ms = after.log_time_ms() + LEASE_MS;
@@ -240,7 +248,8 @@ impl Reference<'_> {
             JobResult::Retry => job.fail(self.terms, report.delay_ms, after.log_time_ms()),
             JobResult::Reject => job.die(after.log_time_ms()),
             JobResult::Release => {
-                job.state = JobState::Waiting;
+                job.state = if job.is_suspect { JobState::Backoff } else { JobState::Waiting };
+                job.until_ms = after.log_time_ms();
                 job.attempts -= 1;
             }
         }
@@ -266,13 +275,24 @@ impl Reference<'_> {
                 JobState::Leased if is_over => {
                     count(self.exercised, EXPIRED, true);
                     job.fail(self.terms, None, after.log_time_ms());
+                    job.is_suspect = job.state != JobState::Dead
+                        && (job.attempts >= 2 || job.attempts + 1 == self.terms.attempts);
                 }
-                JobState::Backoff if is_over => job.state = JobState::Waiting,
+                JobState::Backoff if is_over && !job.is_suspect => job.state = JobState::Waiting,
                 JobState::Delayed if job.until_ms <= after.wall_time_ms() => {
                     count(self.exercised, DUE, true);
                     job.line_up(&mut self.turns);
                 }
                 _ => {}
+            }
+        }
+        for queue in QUEUES {
+            let mut suspects: Vec<_> = self.jobs.values_mut().collect();
+            suspects.retain(|it| it.order.queue == queue && it.is_suspect);
+            let is_free = suspects.iter().all(|it| it.state == JobState::Backoff);
+            let first = suspects.into_iter().min_by_key(|it| it.until_ms);
+            if let Some(job) = first.filter(|it| is_free && it.until_ms <= after.log_time_ms()) {
+                job.state = JobState::Waiting;
             }
         }
     }
@@ -319,12 +339,18 @@ impl Job<'_> {
         if self.attempts >= terms.attempts {
             return self.die(now_ms);
         }
-        self.until_ms = now_ms + delay_ms.unwrap_or(FIRST_BACKOFF_MS << (self.attempts - 1));
+        let full_ms = FIRST_BACKOFF_MS << (self.attempts - 1);
+        let words: [u64; 3] =
+            [self.position.index.0, self.position.ordinal.into(), self.attempts.into()];
+        let digest = xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), JITTER_SEED);
+        self.until_ms = now_ms + delay_ms.unwrap_or(full_ms - digest % (full_ms / 4 + 1));
+        self.is_suspect = false;
         self.state = if delay_ms == Some(0) { JobState::Waiting } else { JobState::Backoff };
     }
 
     fn die(&mut self, now_ms: u64) {
         self.state = JobState::Dead;
+        self.is_suspect = false;
         self.until_ms = now_ms;
     }
 

@@ -140,6 +140,66 @@ fn a_delayed_job_joins_the_order_when_it_is_due() {
 }
 
 #[test]
+fn a_cancellation_deletes_only_the_delayed_jobs_of_its_path_and_principal() {
+    let mut fixture = with_queue(|it| it.max_jobs = 5);
+    fixture.put_queue("other", QueueOptions::new("?jobs//"));
+    for (sender, at, text, delay) in [
+        (ONE, "jobs/a", "first", "1h"),
+        (ONE, "jobs/a", "second", "2h"),
+        (ONE, "jobs/a", "due", "0s"),
+        (ONE, "jobs/a/b", "below", "1h"),
+        (TWO, "jobs/a", "foreign", "1h"),
+        (ONE, "jobs/a", "in a full queue", "cancel"),
+        (ONE, "jobs/a", "without a match", "cancel"),
+    ] {
+        assert_eq!(
+            fixture.send(sender, message(at, text, &[("quorate-delay", delay)])).0,
+            Outcome::Done
+        );
+    }
+    assert_eq!(fixture.job_texts(), ["due", "below", "foreign"]);
+    assert!(fixture.machine.queues().iter().all(|it| it.totals().discarded == 2));
+    let both = message(
+        "jobs/a",
+        "",
+        &[("quorate-delay", "cancel"), ("quorate-at", "2030-01-01T00:00:00Z")],
+    );
+    assert_eq!(fixture.send(ONE, both).0, Outcome::Rejected(Rejection::InvalidDelay));
+}
+
+#[test]
+fn a_cancellation_above_its_limit_deletes_nothing() {
+    let mut fixture = with_queue(|_| ());
+    for number in 0..7 {
+        fixture.put_queue(&format!("o{number}"), QueueOptions::new("?jobs//"));
+    }
+    let count = Limit::CancelledJobs.fixed() as u64 / 8 + 1;
+    for _ in 0..count {
+        fixture.send(ONE, message("jobs/a", "later", &[("quorate-delay", "1h")]));
+    }
+    let cancel = message("jobs/a", "", &[("quorate-delay", "cancel")]);
+    assert_eq!(exceeded_limit(&fixture.send(ONE, cancel.clone()).0), Some(Limit::CancelledJobs));
+    let Command::PublishMessage(will) = cancel else { panic!() };
+    let publish_will = |fixture: &mut Fixture| {
+        fixture.send(ONE, Command::SetWill(SetWill::sample()));
+        fixture
+            .send(ONE, Command::PublishMessage(PublishMessage { is_will: true, ..will.clone() }));
+    };
+    publish_will(&mut fixture);
+    assert!(
+        fixture
+            .machine
+            .queues()
+            .iter()
+            .all(|it| it.job_count() == count && it.totals().dropped == 1)
+    );
+
+    fixture.put_queue("o0", QueueOptions::new("?other//"));
+    publish_will(&mut fixture);
+    assert_eq!(fixture.queue().job_count(), 0);
+}
+
+#[test]
 fn definitions_have_limits_and_need_their_feature_level() {
     let mut fixture = with_queue(|_| ());
     let mut put = |name: &str, selector| fixture.put_queue(name, QueueOptions::new(selector));

@@ -10,10 +10,10 @@ use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::work_queue::{Counts, JobOrder, JobResult, QueueAction};
 
-use super::{ADMIN, TEXTS_NONE, message, with_queue, with_queue_in};
+use super::{ADMIN, TEXTS_NONE, message, text_of, with_queue, with_queue_in};
 use crate::machine::fixture::{Fixture, ONE, TWO, opening, path, plain, string};
 
-fn manage(fixture: &mut Fixture, action: QueueAction) -> Outcome {
+pub(super) fn manage(fixture: &mut Fixture, action: QueueAction) -> Outcome {
     fixture.send(ADMIN, Command::ManageQueue(ManageQueue { name: "q".to_owned(), action })).0
 }
 
@@ -39,9 +39,9 @@ fn backoffs_double_until_the_job_is_dead() {
     for backoff_ms in [1_000, 2_000, 4_000, 8_000] {
         let taken = fixture.take(ONE);
         assert!(fixture.settle(ONE, &taken.receipts[0], JobResult::Retry));
-        fixture.pass_time(backoff_ms - 1);
+        fixture.pass_time(backoff_ms * 3 / 4 - 1);
         assert_eq!(fixture.queue().ready(), 0);
-        fixture.pass_time(1);
+        fixture.pass_time(backoff_ms / 4 + 1);
     }
     assert_eq!(fixture.queue().counts(), Counts { dead: 1, ..Counts::default() });
     assert_eq!(
@@ -52,6 +52,21 @@ fn backoffs_double_until_the_job_is_dead() {
     assert_eq!(fixture.take(ONE).texts, TEXTS_NONE);
     manage(&mut fixture, QueueAction::Resume);
     assert_eq!(fixture.take(ONE).texts, ["1"]);
+}
+
+#[test]
+fn a_take_can_begin_at_a_later_turn_from_level_9() {
+    for (level, expected) in [(8, &[][..]), (9, &["2", "3"])] {
+        let mut fixture =
+            with_queue_in(Fixture::of_level(FeatureLevel(level)), |it| it.webhook = true);
+        fixture.publish_jobs(&[("a", "1"), ("a", "2"), ("a", "3")]);
+        assert_eq!(fixture.queue().turn_of_ready(3), None);
+        let from_turn = fixture.queue().turn_of_ready(1).unwrap();
+        let take = TakeJobs { queue: "q".to_owned(), settle: Vec::new(), max: 5, from_turn };
+        assert_eq!(fixture.cluster(Command::TakeJobs(take)).0.is_rejected(), level == 8);
+        let leased = fixture.queue().jobs().filter(|it| it.worker().is_some());
+        assert_eq!(leased.map(text_of).collect::<Vec<_>>(), expected);
+    }
 }
 
 #[test]
@@ -106,7 +121,12 @@ fn a_session_without_a_role_of_the_queue_takes_nothing() {
     let outsider = SessionId(7);
     let roles = vec!["TOPIC_CONTROL".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(outsider) }));
-    let take = Command::TakeJobs(TakeJobs { queue: "q".to_owned(), settle: Vec::new(), max: 1 });
+    let take = Command::TakeJobs(TakeJobs {
+        queue: "q".to_owned(),
+        settle: Vec::new(),
+        max: 1,
+        from_turn: 0,
+    });
     assert_eq!(fixture.send(outsider, take).0, Outcome::Rejected(Rejection::PermissionDenied));
 }
 

@@ -3,6 +3,8 @@
 mod authors;
 mod intake;
 mod leases;
+mod management;
+mod suspects;
 
 use quorate_domain::command::{
     AdvanceQueues, Command, OpenSession, PublishMessage, PutQueue, SetByPath, TakeJobs, TopicAction,
@@ -77,7 +79,7 @@ impl Fixture {
     }
 
     fn take(&mut self, worker: SessionId) -> Taken {
-        let take = TakeJobs { queue: "q".to_owned(), settle: Vec::new(), max: 16 };
+        let take = TakeJobs { queue: "q".to_owned(), settle: Vec::new(), max: 16, from_turn: 0 };
         assert!(matches!(self.send(worker, Command::TakeJobs(take)).0, Outcome::Jobs { .. }));
         let queue = self.queue();
         let jobs = || queue.leased_by(Index::new(self.entry, 0));
@@ -88,7 +90,7 @@ impl Fixture {
     /// Returns whether the receipt was valid.
     fn settle(&mut self, worker: SessionId, receipt: &str, result: JobResult) -> bool {
         let settle = vec![Settlement::new(receipt, result)];
-        let take = TakeJobs { queue: "q".to_owned(), settle, max: 0 };
+        let take = TakeJobs { queue: "q".to_owned(), settle, max: 0, from_turn: 0 };
         self.send(worker, Command::TakeJobs(take)).0 == Outcome::Jobs { count: 0, stale: 0 }
     }
 
