@@ -126,7 +126,9 @@ pub use quorate_protocol::handshake::{Credentials, NodeAddress, ResetReason, Sta
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use quorate_protocol::json::{SeriesExport, TransactionDocument};
-pub use quorate_protocol::queues::{ListedQueue, WireJob as JobFields};
+pub use quorate_protocol::queues::{
+    JobListing, JobState, ListedJob, ListedQueue, WireJob as JobFields,
+};
 pub use quorate_protocol::read::authentication::Allowance;
 pub use quorate_protocol::read::metrics::{
     Counted, ListedCollector, MetricCollector, MetricsQuestion, MissingMetrics, NodeDetail,

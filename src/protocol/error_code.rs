@@ -435,6 +435,9 @@ error_codes! {
     /// The header that postpones a job is invalid.
     #[remedy = "Correct the [header](docs/guides/work-queues.md#delay-a-job)."]
     InvalidDelay = 738, "the delay is invalid; set either quorate-delay (such as 90s) or quorate-at (RFC 3339), at most 30 days ahead";
+    /// The work queue has no job at this position.
+    #[remedy = "Look up the position with `quorate queues jobs`. The job may be finished or deleted."]
+    NoSuchJob = 739, "no such job";
 }
 
 impl ErrorCode {

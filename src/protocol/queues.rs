@@ -1,6 +1,7 @@
 //! Reads of work queues and their jobs.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use minicbor::{Decode, Encode};
 
@@ -49,7 +50,7 @@ pub struct WireJob {
     /// An identifier that is the same in all attempts, and that no other job has in any cluster.
     #[n(0)]
     pub id: String,
-    /// The text with which the worker settles this attempt. It is empty for a dead job.
+    /// The text with which the worker settles this attempt. It is empty for a dead or listed job.
     #[n(1)]
     pub receipt: String,
     /// The path to which the value was published.
@@ -82,6 +83,108 @@ pub struct WireJob {
     /// The reason why an earlier attempt has failed.
     #[n(11)]
     pub error: Option<String>,
+}
+
+/// The state of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(
+    feature = "server",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(rename_all = "snake_case")
+)]
+#[cbor(index_only)]
+pub enum JobState {
+    /// The job is not due yet.
+    #[n(0)]
+    Delayed,
+    /// The job waits for a worker, or for an earlier job of its path.
+    #[n(1)]
+    Waiting,
+    /// A worker has the job.
+    #[n(2)]
+    Leased,
+    /// The job waits for the time of its next attempt.
+    #[n(3)]
+    Retrying,
+    /// The job is in the dead list.
+    #[n(4)]
+    Dead,
+}
+
+impl JobState {
+    const ALL: [Self; 5] = [Self::Delayed, Self::Waiting, Self::Leased, Self::Retrying, Self::Dead];
+
+    /// Returns the name that the state has in JSON and on the command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Delayed => "delayed",
+            Self::Waiting => "waiting",
+            Self::Leased => "leased",
+            Self::Retrying => "retrying",
+            Self::Dead => "dead",
+        }
+    }
+}
+
+impl FromStr for JobState {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let found = Self::ALL.into_iter().find(|state| state.name() == text);
+        found.ok_or("specify delayed, waiting, leased, retrying or dead")
+    }
+}
+
+/// Which jobs of a queue to list. A job must meet all conditions that are present.
+///
+/// This is a read of its own, because an older node would skip new fields of [`JobsRead`] and answer with dead jobs.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Deserialize))]
+#[cbor(map)]
+pub struct JobListing {
+    /// The name of the queue.
+    #[n(0)]
+    pub queue: String,
+    /// The state of the jobs.
+    #[n(1)]
+    pub state: Option<JobState>,
+    /// The position after which the page begins.
+    #[n(2)]
+    pub after: Option<Position>,
+    /// The position of the only job.
+    #[n(3)]
+    pub position: Option<Position>,
+}
+
+impl JobListing {
+    /// Returns the listing of the job at one position.
+    #[must_use]
+    pub fn of_one(queue: &str, position: Position) -> Self {
+        Self { queue: queue.to_owned(), state: None, after: None, position: Some(position) }
+    }
+}
+
+/// A job as an operator sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Serialize))]
+#[cbor(map)]
+pub struct ListedJob {
+    /// The job without a receipt. Its `attempt` counts the attempts that have begun.
+    #[n(0)]
+    #[cfg_attr(feature = "server", serde(flatten))]
+    pub job: WireJob,
+    /// Its state.
+    #[n(1)]
+    pub state: JobState,
+    /// The principal of the worker that has the job.
+    #[n(2)]
+    #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
+    pub worker: Option<String>,
+    /// The time until its delay, lease or backoff ends, in milliseconds.
+    #[n(3)]
+    #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
+    pub remaining_ms: Option<u64>,
 }
 
 /// A work queue with its figures.

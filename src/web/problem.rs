@@ -129,7 +129,9 @@ fn status_of(code: ErrorCode) -> StatusCode {
         }
         ErrorCode::TokenExpired | ErrorCode::CredentialsRevoked => StatusCode::UNAUTHORIZED,
         ErrorCode::PermissionDenied => StatusCode::FORBIDDEN,
-        ErrorCode::NoSuchTopic | ErrorCode::NoSuchQueue => StatusCode::NOT_FOUND,
+        ErrorCode::NoSuchTopic | ErrorCode::NoSuchQueue | ErrorCode::NoSuchJob => {
+            StatusCode::NOT_FOUND
+        }
         ErrorCode::ExistsMismatch
         | ErrorCode::ExclusiveWriter
         | ErrorCode::OverlappingWriter

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::reading::pick;
 use crate::{
-    Client, Detail, JobFields, JobResult, ListedQueue, Position, QueueAction, QueueOptions,
-    ReadLevel, RequestError, Settlement, TopicType, Value,
+    Client, Detail, JobFields, JobListing, JobResult, ListedJob, ListedQueue, Position,
+    QueueAction, QueueOptions, ReadLevel, RequestError, Settlement, TopicType, Value,
 };
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::queues::{JobWait, JobsRead};
@@ -74,7 +74,7 @@ impl Client {
             != Detail::Unchanged)
     }
 
-    /// Pauses, resumes or removes a queue, or retries or drops dead jobs. Returns the number of these jobs.
+    /// Pauses, resumes or removes a queue, or retries or drops jobs. Returns the number of these jobs.
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails.
@@ -102,6 +102,15 @@ impl Client {
         after: Option<Position>,
     ) -> Result<Vec<Job>, RequestError> {
         self.read_jobs(JobsRead { queue: queue.to_owned(), lease: None, after }).await
+    }
+
+    /// Returns one page of jobs with their states, by position. The page is empty at the end of the list.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails.
+    pub async fn list_jobs(&self, listing: JobListing) -> Result<Vec<ListedJob>, RequestError> {
+        let query = Query::ListJobs(listing);
+        self.ask(query, ReadLevel::Linearizable, pick!(Answer::ListedJobs(jobs) => jobs)).await
     }
 
     /// Leases up to `max` jobs, and waits up to `wait` for the first one. Settle or extend each job before its lease ends.

@@ -1,9 +1,11 @@
 //! What the workers of all fronts, and webhooks, read of the work queues.
 
+mod listing;
 pub(crate) mod metrics;
 pub(crate) mod reads;
 mod waiting;
 
+pub use self::listing::listed_jobs;
 pub(crate) use self::waiting::IdleWorkers;
 pub use self::waiting::await_jobs;
 

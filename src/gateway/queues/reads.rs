@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use super::{await_jobs, leased_jobs, queue_for, wire_job};
+use super::{await_jobs, leased_jobs, listed_jobs, queue_for, wire_job};
 use crate::context::GatewayContext;
 use crate::session::refusal::{OpenRefused, RETRY_MS};
 use crate::session::request::reads::refused;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
-use quorate_domain::work_queue::{Counts, Queue, Totals};
+use quorate_domain::work_queue::{Counts, JobState, Queue, Totals};
 use quorate_protocol::ErrorCode;
-use quorate_protocol::queues::{JobWait, JobsRead, ListedQueue, WireJob};
+use quorate_protocol::queues::{JobListing, JobWait, JobsRead, ListedQueue, WireJob};
 use quorate_protocol::read::Answer;
 
 fn refusal(OpenRefused { code, text, retry_ms }: OpenRefused) -> Answer {
@@ -50,9 +50,20 @@ pub(crate) fn jobs(
     Ok(Answer::Jobs(match read.lease {
         Some(lease) => leased_jobs(queue, lease),
         None => {
-            Queue::batch(queue.dead_after(read.after)).map(|job| wire_job(queue, job)).collect()
+            let dead = queue.jobs_after(Some(JobState::Dead), read.after);
+            Queue::batch(dead).map(|job| wire_job(queue, job)).collect()
         }
     }))
+}
+
+pub(crate) fn list_jobs(
+    context: &GatewayContext,
+    view: &Machine,
+    session: SessionId,
+    listing: &JobListing,
+) -> Result<Answer, Answer> {
+    let queue = queue_for(context, view, session, &listing.queue).map_err(refusal)?;
+    Ok(Answer::ListedJobs(listed_jobs(context, queue, listing)))
 }
 
 /// Waits for at most half of `patience`, and not while the node stops.

@@ -266,6 +266,9 @@ pub enum Query {
     /// The jobs that a command has leased, or dead jobs.
     #[n(92)]
     Jobs(#[n(0)] queues::JobsRead),
+    /// A page of the jobs of a work queue, in any state.
+    #[n(93)]
+    ListJobs(#[n(0)] queues::JobListing),
 }
 
 /// The new password of a principal.
@@ -646,6 +649,11 @@ pub enum Answer {
     /// Jobs, in order.
     #[n(92)]
     Jobs(#[cbor(n(0), decode_with = "cbor::list::<_, _, PAGE_ITEMS_MAX>")] Vec<queues::WireJob>),
+    /// Jobs with their states, by position.
+    #[n(93)]
+    ListedJobs(
+        #[cbor(n(0), decode_with = "cbor::list::<_, _, PAGE_ITEMS_MAX>")] Vec<queues::ListedJob>,
+    ),
     /// The largest users as JSON text: a list of the objects that `quorate sessions usage --json` prints.
     #[n(73)]
     #[cbor(map)]

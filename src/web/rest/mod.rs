@@ -8,6 +8,7 @@
 //! | `POST /v1/updates` | many values, a line for each |
 //! | `POST /v1/transactions` | several changes, all or none |
 //! | `POST /v1/queues/{name}/take`, `/settle` | jobs of a work queue |
+//! | `GET /v1/queues/{name}/jobs`, and below | the jobs in every state, for operators |
 //! | `POST /v1/tickets`, `/v1/login`, `/v1/logout` | credentials for browsers |
 //! | `GET /openapi.json` | the description of all this |
 
@@ -72,6 +73,12 @@ pub(crate) fn routes() -> Router<Arc<WebContext>> {
         .route("/v1/transactions", post(transactions::apply))
         .route("/v1/queues/{name}/take", post(queues::take))
         .route("/v1/queues/{name}/settle", post(queues::settle))
+        .route("/v1/queues/{name}/jobs", get(queues::jobs::list))
+        .route(
+            "/v1/queues/{name}/jobs/{position}",
+            get(queues::jobs::show).delete(queues::jobs::remove),
+        )
+        .route("/v1/queues/{name}/jobs/{position}/retry", post(queues::jobs::retry))
         .route("/v1/tickets", post(log_in::ticket))
         .route("/v1/login", post(log_in::log_in))
         .route("/v1/logout", post(log_in::log_out))

@@ -37,17 +37,17 @@ export async function checkQueues(page, { step, open, button, inDialog, checkAcc
   await Promise.all(Array.from({ length: JOBS - 2 }, (_, at) => admin.set('orders/bulk', { number: at + 1 })));
   await reject(JOBS);
   await rows('Work queues').filter({ hasText: /active00001,010/ }).getByRole('link').click();
-  await rows('Dead jobs').filter({ hasText: `no ${MARKUP}{"note":"${MARKUP}"}` }).getByRole('link').click();
+  await rows('Jobs').filter({ hasText: `no ${MARKUP}{"note":"${MARKUP}"}` }).getByRole('link').click();
   await page.locator('.detail .value', { hasText: MARKUP }).waitFor();
   assert.equal(await page.locator('main img').count(), 0);
   await checkAccess('a dead job');
   await act('Retry this job');
   await figure('Waiting1');
-  await rows('Dead jobs').filter({ hasText: '{"number":0}' }).getByRole('link').click();
+  await rows('Jobs').filter({ hasText: '{"number":0}' }).getByRole('link').click();
   await act('Drop this job');
   await page.getByText('This page has 256 of 1,008 dead jobs.').waitFor();
   await page.getByRole('link', { name: 'Next page' }).click();
-  await rows('Dead jobs').filter({ hasText: '{"number":257}' }).waitFor();
+  await rows('Jobs').filter({ hasText: '{"number":257}' }).waitFor();
   await act('Retry all dead jobs', JOBS - 2);
   await figure('Waiting1,009');
   await reject(2);
@@ -58,9 +58,31 @@ export async function checkQueues(page, { step, open, button, inDialog, checkAcc
   await figure('Statepaused');
   await act('Resume');
   await figure('Stateactive');
+  const inspect = async (state) => {
+    await page.getByLabel('Show the jobs that are').selectOption(state);
+    await rows('Jobs').locator(`a[href*="state=${state}"]`).click();
+    await figure(`Job state${state}`);
+  };
+  const lease = async (result) => {
+    const { index } = await admin.command({ take_jobs: { queue: QUEUE, max: 1 } });
+    const [{ receipt }] = await admin.read({ jobs: { queue: QUEUE, lease: index } });
+    await admin.command({ take_jobs: { queue: QUEUE, settle: [{ receipt, result, delay_ms: 3600000 }] } });
+  };
+  await lease('extend');
+  await inspect('leased');
+  await button('Drop this job …').click();
+  await page.getByRole('dialog').getByText('A worker that has the job is not stopped').waitFor();
+  await inDialog('Drop').click();
+  await figure('Leased0');
+  await lease('retry');
+  await figure('Retrying1');
+  await inspect('retrying');
+  await act('Run this job now');
+  await figure('Retrying0');
+  await figure('Waiting1,006');
   await reject(1);
   await admin.close();
   await open('overview');
   await rows('Open alerts').filter({ hasText: `dead jobs in the queue ${QUEUE}` }).waitFor();
-  step('dead jobs are shown as text, retried and dropped, and a queue is paused');
+  step('jobs are shown as text, retried and dropped, and a queue is paused');
 }

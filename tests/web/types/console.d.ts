@@ -359,6 +359,9 @@ declare namespace Answer {
     timestamp_ms: number;
     attempt: number;
     error?: string;
+    state: 'waiting' | 'leased' | 'retrying' | 'delayed' | 'dead';
+    worker?: string;
+    remaining_ms?: number;
   }
 
   /** Queries of `parts/lists.mjs`. */
@@ -379,7 +382,7 @@ declare namespace Answer {
     find_sessions: To['sessions'];
     fetch: { rows: Row[]; more: boolean };
     history: Wire.History;
-    jobs: Job[];
+    list_jobs: Job[];
     metrics: Texts;
     metric_history: Texts;
     node_details: Texts;
@@ -419,8 +422,8 @@ interface Context {
   read<Name extends keyof Answer.To>(query: Name): Promise<Answer.To[Name]>;
   read<Name extends keyof Answer.To>(query: Record<Name, unknown>): Promise<Answer.To[Name]>;
   read(query: Answer.ListName | Partial<Record<Answer.ListName, unknown>>): Promise<Answer.List>;
-  /** The content of the reply; only that of a removal is used. */
-  command: (command: object) => Promise<{ next?: string } | undefined>;
+  /** The content of the reply; only those of a removal and of a change of jobs are used. */
+  command: (command: object) => Promise<{ next?: string; count?: number } | undefined>;
   watch: (selector: string, take: Take, failed: Failed) => Action | undefined;
   me: () => Me;
   /** The newest entry of the log. */

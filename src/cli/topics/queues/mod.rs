@@ -1,11 +1,11 @@
-//! `quorate queues`: work queues and their dead jobs.
+//! `quorate queues`: work queues and their jobs.
 
+mod jobs;
 mod put;
 mod work;
 
 use clap::Subcommand;
 
-use crate::failure::Failure;
 use crate::output::{self, Listing};
 use crate::profile::ProfileArguments;
 use crate::runtime;
@@ -26,6 +26,7 @@ const QUEUES: Listing<ListedQueue> = Listing {
 #[command(after_help = "Examples:
   quorate queues put billing --select '?orders//' --workers BILLING --ordered
   quorate queues work billing -- ./charge
+  quorate queues jobs billing --state retrying
   quorate queues dead billing
   quorate queues retry billing --all")]
 pub struct Arguments {
@@ -47,6 +48,8 @@ enum Subcommands {
     },
     /// Run a program for each job.
     Work(work::Work),
+    /// List the jobs of a queue with their states, or show one job with its value.
+    Jobs(jobs::Jobs),
     /// List the jobs that were rejected or have used all attempts.
     Dead {
         /// The queue's name.
@@ -55,10 +58,10 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// Give dead jobs new attempts.
-    Retry(DeadJobs),
-    /// Delete dead jobs.
-    Drop(DeadJobs),
+    /// Run a job now, or give all dead jobs new attempts. A worker that has the job loses it, but is not stopped.
+    Retry(ChosenJobs),
+    /// Delete a job, or all dead jobs. A worker that has the job is not stopped.
+    Drop(ChosenJobs),
     /// Stop giving jobs to workers. The queue still accepts jobs.
     Pause {
         /// The queue's name.
@@ -80,10 +83,10 @@ enum Subcommands {
 }
 
 #[derive(Debug, clap::Args)]
-struct DeadJobs {
+struct ChosenJobs {
     /// The queue's name.
     name: String,
-    /// The position of one job, as `quorate queues dead` shows it.
+    /// The position of one job in any state, as `quorate queues jobs` shows it.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     position: Option<Position>,
     /// Choose all dead jobs.
@@ -117,6 +120,9 @@ pub fn run(Arguments { profile, command }: Arguments) -> anyhow::Result<ExitCode
                     .in_session(async |client| Ok(QUEUES.print(&client.queues().await?, *json)))
                     .await
             }
+            Subcommands::Jobs(jobs) => {
+                profile.in_session(async |client| jobs.run(client).await).await
+            }
             Subcommands::Dead { name, json } => {
                 profile.in_session(async |client| print_dead(client, name, *json).await).await
             }
@@ -146,7 +152,7 @@ pub fn run(Arguments { profile, command }: Arguments) -> anyhow::Result<ExitCode
     })?
 }
 
-impl DeadJobs {
+impl ChosenJobs {
     async fn change(
         &self,
         client: &Client,
@@ -166,11 +172,7 @@ impl DeadJobs {
         }
         progress.finish_and_clear();
         if let Some(position) = self.position.filter(|_| total == 0) {
-            let text = format!(
-                "there is no dead job at {position}: see `quorate queues dead {}`",
-                self.name
-            );
-            return Err(Failure::with(ExitCode::FAILED, text));
+            return Err(jobs::explain_unchanged(client, &self.name, position).await);
         }
         output::json_or_line(
             self.json,

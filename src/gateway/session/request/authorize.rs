@@ -78,7 +78,7 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         | Query::Reauthenticate(_)
         | Query::BranchMappings(_) => Ok(()),
         // The queue names the roles of its workers.
-        Query::AwaitJobs(_) | Query::Jobs(_) => Ok(()),
+        Query::AwaitJobs(_) | Query::Jobs(_) | Query::ListJobs(_) => Ok(()),
         Query::Fetch(Fetch { selector, .. }) => {
             if rights.decided_everywhere(PathPermission::SelectTopic) == Some(true) {
                 return Ok(());

@@ -47,14 +47,14 @@ export function queues({ read, command }) {
   const element = article('Queues', list.element, single);
   return {
     element,
-    update({ name, after, job }) {
+    update({ name, state, after, job }) {
       if ((name || undefined) !== opened?.name) {
         opened = name ? queue({ read, command }, name, load) : undefined;
         list.element.hidden = Boolean(opened);
         fill(single, opened && [back, opened.element]);
         (opened ? back : element.querySelector('h1'))?.focus();
       }
-      opened?.choose(after, job);
+      opened?.choose(state, after, job);
       draw();
       load();
     },

@@ -124,6 +124,7 @@ fn dispatch<'a>(
         }
         Query::AwaitJobs(wait) => queues::reads::wait(context, session, wait, left).boxed(),
         Query::Jobs(read) => now(queues::reads::jobs(context, &view, session, read)),
+        Query::ListJobs(listing) => now(queues::reads::list_jobs(context, &view, session, listing)),
         Query::Collectors => now(Ok(definitions::list(&view))),
         Query::Metrics(question) => members::metrics(context, session, question, left).boxed(),
         Query::MetricHistory => members::metric_history(context, session, left).boxed(),

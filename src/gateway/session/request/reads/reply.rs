@@ -104,6 +104,9 @@ pub(super) fn counted_bytes(answer: &Answer) -> usize {
     match answer {
         Answer::Rows { rows, .. } => rows_bytes(rows),
         Answer::Jobs(jobs) => jobs.iter().map(crate::queues::reads::job_bytes).sum(),
+        Answer::ListedJobs(jobs) => {
+            jobs.iter().map(|it| crate::queues::reads::job_bytes(&it.job)).sum()
+        }
         Answer::History(page) => history::page_bytes(page),
         Answer::TimeSeries(page) => series::page_bytes(page),
         Answer::Response(value) => value.bytes.as_ref().map_or(0, Bytes::len),

@@ -37,7 +37,11 @@ const TOPICS: QueryRules =
 impl QueryRules {
     pub(crate) fn of(query: &Query) -> Self {
         match query {
-            Query::Fetch(_) | Query::TimeSeries(_) | Query::Branches(_) | Query::Jobs(_) => TOPICS,
+            Query::Fetch(_)
+            | Query::TimeSeries(_)
+            | Query::Branches(_)
+            | Query::Jobs(_)
+            | Query::ListJobs(_) => TOPICS,
             Query::History(_) | Query::BackupPart(_) => {
                 Self { is_cancelled_at_deadline: true, ..TOPICS }
             }

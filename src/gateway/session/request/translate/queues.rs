@@ -47,7 +47,7 @@ pub(super) fn take(
         })
     };
     let settle = settle.into_iter().map(checked).collect::<Result<_, _>>()?;
-    Ok(Command::TakeJobs(TakeJobs { queue, settle, max }))
+    Ok(Command::TakeJobs(TakeJobs { queue, settle, max, from_turn: 0 }))
 }
 
 pub(super) fn receipt(text: &str) -> Result<Receipt, InvalidRequest> {

@@ -1,5 +1,7 @@
 //! Workers over HTTP: `POST /v1/queues/{name}/take` and `/settle`.
 
+pub(super) mod jobs;
+
 use std::sync::Arc;
 use std::time::Duration;
 
