@@ -147,9 +147,9 @@ install_helm() {
 
 install_postgresql() {
     local package
-    if [[ ! -e /usr/lib/postgresql/15/lib/wal2json.so ]]; then
+    if [[ ! -x /usr/lib/postgresql/15/bin/postgres || ! -x /usr/lib/postgresql/15/bin/psql ]]; then
         debian_packages openssl tzdata
-        for package in postgresql-15 postgresql-client-15 postgresql-15-wal2json; do
+        for package in postgresql-15 postgresql-client-15; do
             with_apt unpack "$package" './usr/*/postgresql/*'
         done
     fi

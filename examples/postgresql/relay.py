@@ -11,10 +11,12 @@ from typing import Any
 
 import psycopg2
 import urllib3
+from psycopg2.extensions import make_dsn
 from psycopg2.extras import LogicalReplicationConnection, ReplicationCursor
 
 SLOT = "quorate"
-OPTIONS = {"format-version": "2", "add-tables": "public.outbox", "actions": "insert", "add-msg-prefixes": "none"}
+OPTIONS = {"proto_version": "1", "publication_names": "quorate"}
+INSERT, COMMIT = b"I", b"C"
 CURSOR = "cursors/outbox"
 PART_ROWS_MAX = 255  # The cursor takes the last of a transaction's 256 steps.
 PART_BYTES_MAX = 500_000
@@ -115,6 +117,16 @@ class Publisher:
         print(f"row {row.id} is set aside in outbox_refused: {reason}", file=sys.stderr)
 
 
+def parse_insert(payload: bytes) -> Row:
+    """Reads the table's first three columns, which cannot be null, from a message of the plugin `pgoutput`."""
+    columns, end = [], 8  # The header has the kind of message, the table and the number of columns.
+    for _ in range(3):
+        start = end + 5  # A column has the letter "t", a length of four bytes, and its text.
+        end = start + int.from_bytes(payload[start - 4 : start])
+        columns.append(payload[start:end].decode())
+    return Row(int(columns[0]), columns[1], columns[2])
+
+
 def relay(stream: ReplicationCursor, publisher: Publisher) -> None:
     # A slot has only one reader, so a second relay waits here. A blocking lock would keep VACUUM from removing rows.
     while True:
@@ -125,22 +137,21 @@ def relay(stream: ReplicationCursor, publisher: Publisher) -> None:
     rows: list[Row] = []
 
     def receive(message: Any) -> None:
-        change = json.loads(message.payload)
-        if change["action"] == "I":
-            columns = {column["name"]: column["value"] for column in change["columns"]}
-            rows.append(Row(columns["id"], columns["path"], columns["value"]))
-        elif change["action"] == "C":
+        if message.payload.startswith(INSERT):
+            rows.append(parse_insert(message.payload))
+        elif message.payload.startswith(COMMIT):
             if rows:
                 publisher.publish(message.data_start, rows)
                 rows.clear()
             # Once the last message is confirmed, psycopg2 also confirms the log that has nothing for this slot.
-            stream.send_feedback(flush_lsn=message.data_start)
+            message.cursor.send_feedback(flush_lsn=message.data_start)
 
-    stream.start_replication(SLOT, options=OPTIONS, decode=True, status_interval=1)
+    stream.start_replication(SLOT, options=OPTIONS, status_interval=1)
     stream.consume_stream(receive)
 
 
 def main(database: str, *nodes: str) -> None:
+    database = make_dsn(database, client_encoding="UTF8")
     publisher = Publisher(database, list(nodes), os.environ["TOKEN"])
     while True:
         try:

@@ -22,4 +22,5 @@ CREATE TABLE inbox (
     position text NOT NULL
 );
 
-SELECT pg_create_logical_replication_slot('quorate', 'wal2json');
+CREATE PUBLICATION quorate FOR TABLE outbox WITH (publish = 'insert');
+SELECT pg_create_logical_replication_slot('quorate', 'pgoutput');

@@ -1,6 +1,6 @@
 """Runs docs/guides/postgresql.md while the relay, the worker, the nodes and the database are killed.
 
-It needs Debian's postgresql-15 and postgresql-15-wal2json, openssl, and the Python packages of the guide.
+It needs Debian's postgresql-15 and openssl, and the Python packages of the guide.
 It uses 31 ports from PORT on.
 """
 
@@ -101,7 +101,7 @@ class Example:
         return int(self.ask("SELECT count(*) FROM inbox"))
 
     def queue(self) -> Any:
-        return next(queue for queue in self.queues() if queue["queue"] == "orders")
+        return next(queue for queue in self.queues() if queue["name"] == "orders")
 
     def queues(self) -> list[Any]:
         return self.cluster.json("queues", "list")
@@ -113,7 +113,9 @@ class Example:
         self.expected += rows
 
     def confirms(self, lsn: str) -> bool:
-        return bool(self.ask("SELECT confirmed_flush_lsn >= %s FROM pg_replication_slots WHERE slot_name = 'quorate'", lsn))
+        return bool(
+            self.ask("SELECT confirmed_flush_lsn >= %s FROM pg_replication_slots WHERE slot_name = 'quorate'", lsn)
+        )
 
     def waits_at(self, text: str, padding: str = "") -> None:
         """Commits a row, and checks that the relay retries it without confirming it or setting it aside."""
@@ -246,7 +248,7 @@ def numbers_keep_their_digits(example: Example) -> None:
     example.cluster.run("queues", "put", "exact", "--select", "?orders/exact")
     value = '{"a": 1e5000, "b": 0.10000000000000000000001, "c": "\\"é\\n"}'
     text = example.ask("INSERT INTO outbox (path, value) VALUES ('orders/exact', %s) RETURNING value::text", value)
-    example.until(lambda: any(queue["waiting"] for queue in example.queues() if queue["queue"] == "exact"))
+    example.until(lambda: any(queue["waiting"] for queue in example.queues() if queue["name"] == "exact"))
     status, answer = example.cluster.request("admin", "POST", "/v1/queues/exact/take", b"{}", "n1", "application/json")
     [job] = json.loads(answer, parse_int=str, parse_float=str)["jobs"]
     assert job["value"] == json.loads(text, parse_int=str, parse_float=str), (status, answer)
@@ -258,7 +260,6 @@ def numbers_keep_their_digits(example: Example) -> None:
 
 def refused_rows_are_set_aside_once(example: Example) -> None:
     example.database.execute("ALTER TABLE outbox DROP CONSTRAINT outbox_path_check, DROP CONSTRAINT outbox_value_check")
-    example.database.execute(r"SELECT pg_logical_emit_message(true, 'other', '\xff'::bytea)")
     refused = [(f"orders/deep{depth}", "[" * depth + "]" * depth) for depth in (200, 5000)]
     refused += [("orders//empty", "1"), ("orders/huge", json.dumps("x" * 3_000_000))]
     # The first relay is killed while it sets a row aside.

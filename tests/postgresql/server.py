@@ -36,7 +36,9 @@ class Postgres:
         settings = [f"--port={self.port}", "--listen_addresses=127.0.0.1", "--unix_socket_directories="]
         settings += ["--wal_level=logical", "--fsync=off"]
         with self.log.open("w") as log:
-            self.process = subprocess.Popen([PROGRAMS / "postgres", "-D", "data", *settings], stderr=log, **self.options)
+            self.process = subprocess.Popen(
+                [PROGRAMS / "postgres", "-D", "data", *settings], stderr=log, **self.options
+            )
         # The log, unlike a connection, proves that the port belongs to this server.
         deadline = time.monotonic() + START_S
         while "ready to accept connections" not in self.log.read_text():
