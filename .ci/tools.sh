@@ -147,14 +147,15 @@ install_helm() {
 
 install_postgresql() {
     local package
-    if [[ ! -e /usr/lib/postgresql/15/lib/wal2json.so ]]; then
+    if [[ ! -x /usr/lib/postgresql/15/bin/postgres || ! -x /usr/lib/postgresql/15/bin/psql ]]; then
         debian_packages openssl tzdata
-        for package in postgresql-15 postgresql-client-15 postgresql-15-wal2json; do
+        for package in postgresql-15 postgresql-client-15; do
             with_apt unpack "$package" './usr/*/postgresql/*'
         done
     fi
     once "$QUORATE_MODULES/postgresql" "$(python3 --version)" \
-        create_venv "$QUORATE_MODULES/postgresql" 'psycopg==3.*' 'websockets>=15' types-regex 'ruff==0.*' 'mypy==2.*'
+        create_venv "$QUORATE_MODULES/postgresql" 'psycopg==3.*' 'psycopg2-binary==2.*' 'urllib3==2.*' 'websockets>=15' \
+        types-psycopg2 types-regex 'ruff==0.*' 'mypy==2.*'
 }
 
 create_venv() {
