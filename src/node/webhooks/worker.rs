@@ -152,7 +152,7 @@ impl Worker {
     /// The turn at which a take begins. A probe takes the newest jobs or random ones, because the oldest may all be bad.
     fn first_turn(&self) -> Option<u64> {
         let level = self.context.replication.shared_view().configuration().feature_level();
-        if !self.evidence.is_down() || level < FeatureLevel(9) {
+        if !self.evidence.is_down() || level < FeatureLevel::SAFE_DEFAULTS {
             return None;
         }
         let drawn = quorate_runtime::entropy::number().ok()? as usize;
