@@ -436,9 +436,26 @@ impl Client {
         EventStream { reader, states, guard, received }
     }
 
-    /// Closes the session. The client still sends the commands that it has already accepted, and waits up to two
+    /// Closes the session, after waiting up to 30 s for the running jobs of its [workers](Self::work). In the handler of a
+    /// job, it only begins the close.
+    ///
+    /// The client still sends the commands that it has already accepted, and waits up to two
     /// seconds for their replies. To be sure of their outcome, await them before you close the session.
     pub async fn close(&self) {
+        self.shared().closing.send_replace(true);
+        if self.is_in_handler() {
+            let client = self.clone();
+            let closing = async move { client.end_after_workers().await };
+            drop(Supervisor::new("client").spawn("client close", closing));
+        } else {
+            self.end_after_workers().await;
+        }
+    }
+
+    async fn end_after_workers(&self) {
+        if self.shared().closing.receiver_count() > 0 {
+            Box::pin(self.await_workers()).await;
+        }
         self.shared().stop.send_replace(true);
         let mut states = self.states();
         // The sender lives in `shared`.

@@ -105,7 +105,7 @@ pub(super) struct Shared {
     /// The handlers of requests and notifications.
     receivers: Mutex<CallReceivers>,
     renewal: Mutex<Renewal>,
-    /// Keeps the callers that wait for a connection in order.
+    /// Keeps the callers that wait for a connection or for room in order. Only the first of them waits at the window.
     pub(super) held_commands: tokio::sync::Mutex<()>,
     /// Places for unanswered commands.
     pub(super) window: Window,
@@ -118,6 +118,8 @@ pub(super) struct Shared {
     /// Notified when a local stream has events to deliver.
     pub(super) to_deliver: Notify,
     pub(super) state: watch::Sender<ConnectionState>,
+    /// Set when the close begins. Each worker holds a receiver until it has finished its jobs.
+    pub(super) closing: watch::Sender<bool>,
     /// Set when the client is to end.
     pub(super) stop: watch::Sender<bool>,
     pub(super) counters: Counters,
@@ -185,6 +187,7 @@ impl Shared {
             to_send: Notify::new(),
             to_deliver: Notify::new(),
             state: watch::Sender::new(ConnectionState::Connected { node: Arc::clone(&facts.node) }),
+            closing: watch::Sender::new(false),
             stop: watch::Sender::new(false),
             counters: Counters::default(),
             moving: watch::Sender::new(false),

@@ -74,16 +74,24 @@ impl Shared {
         self.config.renew_session && *self.state.borrow() == ConnectionState::Reconnecting
     }
 
+    /// Takes places of the window, and waits until commands may be numbered. It overtakes the callers that wait for their turn.
+    pub(crate) async fn place_first(&self, weight: u32) -> Result<(), RequestError> {
+        let places = self.window.places().acquire_many(weight).await;
+        let places = places.map_err(|_| self.over())?;
+        if self.holds_commands() {
+            let mut states = self.state.subscribe();
+            while self.holds_commands() && states.changed().await.is_ok() {}
+        }
+        places.forget();
+        Ok(())
+    }
+
     /// Takes places of the window before the call's timeout, and returns how long it has waited for them.
     pub(crate) async fn place_in_time(&self, weight: u32) -> Result<Duration, RequestError> {
         let began = self.clock.now();
         let waiting = async {
             let _turn = self.held_commands.lock().await;
-            let places = self.window.places().acquire_many(weight).await;
-            let places = places.map_err(|_| self.over())?;
-            let mut states = self.state.subscribe();
-            while self.holds_commands() && states.changed().await.is_ok() {}
-            places.forget();
+            self.place_first(weight).await?;
             Ok(self.clock.since(began))
         };
         let placed = tokio::time::timeout(self.config.patience.request, waiting).await;

@@ -8,6 +8,7 @@ mod events;
 mod moves;
 mod renewal;
 mod scripted_node;
+mod workers;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -359,6 +359,24 @@ impl Client {
         is_local: bool,
         select_for: Option<u64>,
     ) -> Result<Pending, RequestError> {
+        let (frame, weight) = self.frame_of(command)?;
+        let waited = self.shared().place(weight).await?;
+        Ok(Pending { waited, ..self.write_frame(&frame, weight, is_local, select_for)? })
+    }
+
+    /// Sends a command before those that wait for room in the window, and waits for its answer without a time limit.
+    pub(crate) async fn answer_first(
+        &self,
+        command: &ClientCommand,
+    ) -> Result<Answered, RequestError> {
+        let (frame, weight) = self.frame_of(command)?;
+        self.shared().place_first(weight).await?;
+        let pending = self.write_frame(&frame, weight, false, None)?;
+        pending.await
+    }
+
+    /// Returns the frame of a command with the number 0, and the places of the window that it takes.
+    fn frame_of(&self, command: &ClientCommand) -> Result<(BytesMut, u32), RequestError> {
         let mut frame = BytesMut::new();
         ClientMessage::put_command(&mut frame, 0, command);
         let bytes = frame.len() - OVERHEAD_BYTES;
@@ -366,9 +384,18 @@ impl Client {
         if bytes > bytes_max {
             return Err(RequestError::CommandTooLarge { bytes, bytes_max });
         }
+        Ok((frame, weight(bytes).min(self.shared().window.weight_max)))
+    }
+
+    /// Numbers and writes a command for which the caller holds `weight` places of the window.
+    fn write_frame(
+        &self,
+        frame: &[u8],
+        weight: u32,
+        is_local: bool,
+        select_for: Option<u64>,
+    ) -> Result<Pending, RequestError> {
         let shared = self.shared();
-        let weight = weight(bytes).min(shared.window.weight_max);
-        let waited = shared.place(weight).await?;
         let (sender, answer) = oneshot::channel();
         let begun = shared.deliveries().begun();
         let request = shared.write(weight, |outbox| {
@@ -388,7 +415,7 @@ impl Client {
             }
             Ok(request)
         })?;
-        Ok(Pending { request, waited, answer })
+        Ok(Pending { request, waited: Duration::ZERO, answer })
     }
 
     /// Checks a value's size; returns the places of the window that its update takes.
@@ -449,13 +476,9 @@ impl Shared {
             }
             return Box::pin(self.place_in_time(weight)).await;
         }
-        match self.window.places().acquire_many(weight).await {
-            Ok(places) => {
-                places.forget();
-                Ok(Duration::ZERO)
-            }
-            Err(_) => Err(self.over()),
-        }
+        let _turn = self.held_commands.lock().await;
+        self.place_first(weight).await?;
+        Ok(Duration::ZERO)
     }
 
     /// As [`place`](Self::place), without waiting.
