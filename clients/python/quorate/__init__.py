@@ -2,8 +2,8 @@
 
 from ._api.authentication import LoginRequest
 from ._api.conditions import Condition
+from ._api.jobs import Job
 from ._api.locks import Lock, LockScope
-from ._api.queues import Job
 from ._api.transactions import Check, Done, Publish, Remove, Set, Step
 from ._client import Client, connect
 from ._protocol.calls import Request

@@ -1,7 +1,9 @@
 """The client for asyncio, and how to connect it."""
 
+import asyncio
 import ssl
 from collections.abc import Mapping
+from contextvars import Context
 from os import PathLike
 
 from ._api.authentication import Authentication
@@ -26,8 +28,18 @@ class Client(Reading, Writing, Transactions, Series, Queues, Requests, Authentic
     """Made by `connect`, for any number of tasks of one event loop. Changes are applied once and in order."""
 
     async def close(self) -> None:
-        """Ends the session and its subscriptions, after at most 2 s for unacknowledged changes."""
-        await self._session.aclose()
+        """Ends the session, after at most 30 s for running jobs and 2 s for unacknowledged changes.
+
+        In the handler of a job, it only begins the close.
+        """
+        if self._workers.runs_caller:
+            self._workers.stop()
+            self._closing = asyncio.create_task(self.close(), context=Context())
+            return
+        try:
+            await self._workers.finish()
+        finally:
+            await self._session.aclose()
 
 
 def connect(

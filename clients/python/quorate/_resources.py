@@ -14,7 +14,7 @@ Item = TypeVar("Item")
 class Resource(ABC):
     @abstractmethod
     async def close(self) -> None:
-        """Takes at most a few seconds, even if no node answers. Closing again has no effect."""
+        """Takes a few seconds at most, or 30 s more for a client's running jobs. Closing again has no effect."""
 
     async def __aenter__(self) -> Self:
         return self

@@ -41,9 +41,11 @@ class Outbox:
         return answer
 
     def submit_first(self, command: Json) -> asyncio.Future[Json]:
-        """Puts a command before the waiting ones, while the outbox is held."""
+        """Puts a command before the waiting ones."""
         answer = self.submit(command)
-        self._waiting.move_to_end(answer, last=False)
+        if answer in self._waiting:
+            self._waiting.move_to_end(answer, last=False)
+            self._flush()
         return answer
 
     async def perform(

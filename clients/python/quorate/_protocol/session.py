@@ -166,6 +166,13 @@ class Session:
             raise error_of(answer["refused"])
         return answer
 
+    async def command_first(self, command: Json) -> Json:
+        """Sends a command before those that wait for room in the window, and without a time limit."""
+        answer = self._end or await self.outbox.submit_first(command)
+        if "refused" in answer:
+            raise error_of(answer["refused"])
+        return answer
+
     def clean_up(self, command: Json) -> asyncio.Future[Json]:
         """Sends a command that nobody has to wait for, and repeats it if a change of roles makes it void."""
         outcome: asyncio.Future[Json] = asyncio.Future()

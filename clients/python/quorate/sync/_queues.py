@@ -4,23 +4,23 @@ import asyncio
 import threading
 from collections.abc import Callable
 
-from .._api import queues
+from .._api import jobs, queues
 from ._runner import WAIT_STEP_S, Runner
 from ._wrappers import Wrapper, blocking
 
 
-class Job(Wrapper[queues.Job], queues.JobFields):
+class Job(Wrapper[jobs.Job], jobs.JobFields):
     """A leased job. Times are in seconds. Each method returns False if the receipt is no longer valid."""
 
-    def __init__(self, runner: Runner, inner: queues.Job) -> None:
+    def __init__(self, runner: Runner, inner: jobs.Job) -> None:
         Wrapper.__init__(self, runner, inner)
-        queues.JobFields.__init__(self, inner._fields)
+        jobs.JobFields.__init__(self, inner._fields)
 
-    done = blocking(queues.Job.done)
-    retry = blocking(queues.Job.retry)
-    reject = blocking(queues.Job.reject)
-    extend = blocking(queues.Job.extend)
-    release = blocking(queues.Job.release)
+    done = blocking(jobs.Job.done)
+    retry = blocking(jobs.Job.retry)
+    reject = blocking(jobs.Job.reject)
+    extend = blocking(jobs.Job.extend)
+    release = blocking(jobs.Job.release)
 
 
 async def work(
@@ -48,12 +48,18 @@ async def work(
             result.close()
             raise TypeError("the blocking client cannot run an async handler: use quorate.connect")
 
-    async def handle(job: queues.Job) -> None:
-        await asyncio.to_thread(call, Job(runner, job))
+    async def handle(job: jobs.Job) -> None:
+        try:
+            await asyncio.to_thread(call, Job(runner, job))
+        finally:
+            if stop and stop.is_set():
+                stopped.set()
 
     watching = stop and asyncio.create_task(watch(stop))
     try:
-        await client.work(queue, handle, concurrency=concurrency, stop=stopped)
+        # Ctrl-C cannot cancel the threads of the handlers, so it only stops the worker, which still reports their jobs.
+        await asyncio.shield(client.work(queue, handle, concurrency=concurrency, stop=stopped))
     finally:
+        stopped.set()
         if watching:
             watching.cancel()

@@ -7,8 +7,10 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextvars import Context
 from typing import Any, TypeVar
 
+from .._api.queues import Queues
 from .._resources import Resource
 from .._values import QuorateError
 
@@ -115,6 +117,16 @@ class Runner:
                 logging.getLogger("quorate").warning("a token callback raised %r, and is not called again", error)
 
     async def _close(self, resource: Resource | None) -> None:
+        # The handlers of jobs may still need their client's streams and locks.
+        closing = self._open if resource is None else self._open.keys() & {resource}
+        workers = [client._workers for client in closing if isinstance(client, Queues)]
+        for some in workers:
+            some.stop()
+        if any(some.runs_caller for some in workers):
+            Context().run(self._start, self._close(resource))
+            return
+        for some in workers:
+            await some.finish()
         if resource and self._open.get(resource) is not resource:
             chosen = [resource] if resource in self._open else []
         else:

@@ -40,7 +40,7 @@ def blocking(
 
 class Resource(Wrapper[Opened]):
     def close(self) -> None:
-        """Takes at most a few seconds, even if no node answers. Closing again has no effect."""
+        """Takes a few seconds at most, or 30 s more for a client's running jobs. Closing again has no effect."""
         self._runner.close(self._inner)
 
     def __enter__(self) -> Self:
