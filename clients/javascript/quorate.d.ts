@@ -560,7 +560,7 @@ export class Session extends EventTarget {
 
   /**
    * Calls `handler` for each job, and extends the lease meanwhile. A job is done when the handler returns, and is retried when
-   * it throws. After `signal`, the call finishes the running jobs and returns.
+   * it throws. After `signal` or `close`, the call finishes the running jobs and returns.
    */
   work(queue: string, handler: (job: Job) => unknown, options?: { concurrency?: number; signal?: AbortSignal }): Promise<void>;
 
@@ -666,7 +666,7 @@ export class Session extends EventTarget {
   /** Sends a command of `docs/reference/protocol.md`, §4, such as `{ put_view: { name, specification } }`. */
   command(command: object, options?: CallOptions): Promise<{ index: Position; unchanged: boolean; reply?: any }>;
 
-  /** Ends the session after its last answers. */
+  /** Ends the session after its running jobs, for which it waits up to 30 s, and after its last answers. */
   close(): Promise<void>;
 
   addEventListener<Type extends keyof SessionEvents>(

@@ -11,6 +11,7 @@ import { SessionControl, infoOf, listSessions, watchSessions } from './services/
 import { Locks } from './services/locks.mjs';
 import { takeJobs, workQueue } from './services/queues.mjs';
 import { sendRequest, sendRequests } from './services/requests.mjs';
+import { QueueWorkers } from './services/worker.mjs';
 import { fetchTopics, readHistory } from './topics/queries.mjs';
 import { withoutWildcards } from './topics/selectors.mjs';
 import { readSeries } from './topics/series.mjs';
@@ -33,6 +34,7 @@ export class Session extends EventTarget {
   #control = new SessionControl();
   #writer;
   #locks;
+  #workers = new QueueWorkers();
   /** @type {Renewal | undefined} */
   #renewal;
   /** Resolves when the last call of `reauthenticate` is over. */
@@ -242,7 +244,7 @@ export class Session extends EventTarget {
 
   /** @type {Api.Session['work']} */
   async work(queue, handler, options) {
-    return workQueue(this.#channel, queue, handler, vetted('work', options));
+    return workQueue(this.#channel, this.#workers, queue, handler, vetted('work', options));
   }
 
   /** @type {Api.Session['lock']} */
@@ -346,7 +348,7 @@ export class Session extends EventTarget {
 
   /** @type {Api.Session['close']} */
   close() {
-    return this.#channel.close();
+    return this.#workers.close(this.#channel);
   }
 }
 

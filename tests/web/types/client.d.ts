@@ -154,6 +154,13 @@ declare global {
       jobs?: { count: number; stale: number };
     }
 
+    interface Report {
+      receipt: string;
+      result: string;
+      error?: string;
+      delay_ms?: number;
+    }
+
     interface Job extends Omit<Api.Job, 'time' | 'lease' | 'done' | 'retry' | 'reject' | 'extend' | 'release'> {
       timestamp_ms: number;
       lease_ms: number;
@@ -341,7 +348,22 @@ declare global {
       reply?: Wire.Reply;
     }
 
+    type QueueWorkers = import('../../../clients/javascript/src/services/worker.mjs').QueueWorkers;
+    type LeaseStorage = import('node:async_hooks').AsyncLocalStorage<Lease>;
+
+    interface Lease {
+      id: string;
+      receipt: string;
+      length: number;
+      /** When the command that began or last extended the lease was sent. */
+      renewedAt: number;
+      /** A stale receipt is expected, or has been logged. */
+      isQuiet: boolean;
+    }
+
     interface Sequels {
+      /** The command is sent before those that wait, and is not repeated after a refusal. */
+      isUrgent?: boolean;
       next?: (reply?: Wire.Reply) => Wire.Command | '' | undefined;
       timeout?: number;
       /** Called if a renewed session is refused this registration. */

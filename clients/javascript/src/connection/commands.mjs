@@ -23,6 +23,8 @@ export class Commands {
   #cursor = 1;
   /** Commands get their numbers when they are first sent, so these can still be withdrawn. @type {Set<Own.Entry>} */
   #unsent = new Set();
+  /** Unsent commands of workers, which are outside the order of the program's commands. @type {Set<Own.Entry>} */
+  #urgent = new Set();
   #acked = 0;
   /** @type {Timer} */
   #pause;
@@ -139,11 +141,16 @@ export class Commands {
   }
 
   get unfinished() {
-    return [...this.#commands.values(), ...this.#unsent, ...this.#again, ...this.#held];
+    return [...this.#commands.values(), ...this.#urgent, ...this.#unsent, ...this.#again, ...this.#held];
   }
 
   /** @param {Own.Entry} entry */
   enqueue(entry) {
+    if (entry.isUrgent) {
+      this.#urgent.add(entry);
+      this.flush();
+      return;
+    }
     if (this.#isHeld) {
       this.#held.add(entry);
       return;
@@ -177,9 +184,10 @@ export class Commands {
   }
 
   #numberNext() {
-    const [entry] = this.#unsent;
+    const queue = this.#urgent.size > 0 ? this.#urgent : this.#unsent;
+    const [entry] = queue;
     if (!entry || this.#reserved.has(entry)) return false;
-    this.#unsent.delete(entry);
+    queue.delete(entry);
     entry.number = this.#next;
     this.#next += 1;
     this.#commands.set(entry.number, entry);
@@ -216,7 +224,8 @@ export class Commands {
   }
 
   #release() {
-    if (!this.#isHeld || this.#commands.size > 0) return;
+    if (!this.#isHeld) return;
+    for (const { isUrgent } of this.#commands.values()) if (!isUrgent) return;
     const [first] = this.#unsent;
     // A reserved command may be waiting for one that has to be sent again.
     if (!first || this.#reserved.has(first)) this.#requeue([...this.#again, ...this.#unsent, ...this.#held]);
@@ -302,10 +311,10 @@ export class Commands {
     entry.refused = refused;
     entry.isPartlyApplied ||= !refused;
     if (!refused && !entry.isRestoring && isSessionBound(entry)) this.#registrations?.record(entry);
-    if (!refused && !isSelection(entry)) this.#overtake();
+    if (!refused && !isSelection(entry) && !entry.isUrgent) this.#overtake();
     const follows = !refused && entry.next?.(reply);
     // 203: the roles have changed, and the command is void under this number.
-    if (follows || refused?.code === 203) this.#repeat(entry, follows);
+    if (follows || (refused?.code === 203 && !entry.isUrgent)) this.#repeat(entry, follows);
     else if (refused) entry.reject(errorOf(refused));
     else entry.resolve({ index, unchanged, reply });
     this.#release();
