@@ -32,6 +32,7 @@ public final class Client implements AutoCloseable {
     private final TopicWriter writer;
     private final TopicReader reader;
     private final Locks locks;
+    private final QueueWorkers workers;
     private final EventSource source;
     private final CompletableFuture<?> stopped;
     private CompletableFuture<?> reported = CompletableFuture.completedFuture(true);
@@ -45,6 +46,7 @@ public final class Client implements AutoCloseable {
         writer = new TopicWriter(channel);
         reader = new TopicReader(channel);
         locks = new Locks(channel);
+        workers = new QueueWorkers(channel);
         if (listener != null) {
             isObserved = true;
             channel.session.listener = state ->
@@ -273,7 +275,7 @@ public final class Client implements AutoCloseable {
 
     /** Returns the calls that take the jobs of a work queue. */
     public WorkQueue queue(String name) {
-        return new WorkQueue(channel, name);
+        return new WorkQueue(channel, workers, name);
     }
 
     /** Returns the calls that list, watch and control the sessions of the cluster. */
@@ -327,13 +329,19 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Waits for the outstanding changes, until no answer has come for 5 s. Then it ends the session, feeds, locks,
-     * handlers and threads.
+     * Stops the workers, and waits up to 30 s for their running jobs. Then it waits for the outstanding changes, until
+     * no answer has come for 5 s, and ends the session, feeds, locks, handlers and threads. In the handler of a job, it
+     * only begins the close.
      */
     @Override
     public void close() {
-        channel.controls.sent().join();
-        channel.session.close(null);
+        var closing = workers.finish()
+                .thenCompose(finished -> channel.controls.sent())
+                .thenRun(() -> channel.session.close(null));
+        if (workers.runsCaller()) {
+            return;
+        }
+        closing.join();
         stopped.join();
         try {
             channel.threads.awaitEnd();

@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 import quorate.protocol.Channel;
 import quorate.protocol.Json;
@@ -20,6 +21,9 @@ public final class Job {
     private final Channel channel;
     private final String queue;
     private final JsonNode fields;
+    /** The first result. A worker repeats it unless it has been answered. */
+    final AtomicReference<@Nullable Object> ownReport = new AtomicReference<>();
+
     volatile boolean isSettled;
 
     Job(Channel channel, String queue, JsonNode fields) {
@@ -122,18 +126,25 @@ public final class Job {
     }
 
     private CompletableFuture<Boolean> settle(String result, @Nullable String error, @Nullable Long delayMs) {
-        if (!result.equals("extend")) {
-            isSettled = true;
+        Object report = report(result, error, delayMs);
+        var answered =
+                channel.write(Json.variant("take_jobs", "queue", queue, "settle", List.of(report)), channel.timeout);
+        // An invalid report would make the node refuse the worker's whole command.
+        if (!result.equals("extend") && (delayMs == null || delayMs >= 0)) {
+            ownReport.compareAndSet(null, report);
+            answered.thenRun(() -> isSettled = true);
         }
+        return Result.of(
+                channel.threads,
+                answered,
+                answer -> answer.reply("jobs").path("stale").asInt() == 0);
+    }
+
+    Object report(String result, @Nullable String error, @Nullable Long delayMs) {
         String reason = error == null
                 ? null
                 : error.substring(0, Math.min(error.length(), ERROR_LETTERS_MAX))
                         .replaceAll("\\p{Cs}", "?");
-        var report = Json.object("receipt", receipt(), "result", result, "error", reason, "delay_ms", delayMs);
-        var command = Json.variant("take_jobs", "queue", queue, "settle", List.of(report));
-        return Result.of(
-                channel.threads,
-                channel.write(command, channel.timeout),
-                answer -> answer.reply("jobs").path("stale").asInt() == 0);
+        return Json.object("receipt", receipt(), "result", result, "error", reason, "delay_ms", delayMs);
     }
 }

@@ -1,17 +1,29 @@
 package quorate;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import java.lang.System.Logger.Level;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Semaphore;
+import java.util.concurrent.Future;
+import org.jspecify.annotations.Nullable;
+import quorate.protocol.Answer;
 import quorate.protocol.Channel;
 import quorate.protocol.Failures;
 import quorate.protocol.Result;
 import quorate.protocol.Threads;
 
-/** Takes a job for each free place, and extends its lease while the handler runs. */
+/**
+ * Has one command in flight, which carries the due extensions and the results, and fills the free places. The
+ * protocol's loop owns the state, so no code of the program can delay an extension.
+ */
 final class QueueWorker implements Registration {
-    /** A worker outlasts a change of roles, a full buffer of calls, and the end of a session that is renewed. */
+    private static final long FAILURE_PAUSE_MS = 500;
+    /** A worker outlasts a change of roles, and the end of a session that is renewed. */
     private static final Set<Integer> PASSING = Set.of(
             Failures.STALE_ROLES,
             Failures.TOO_MANY,
@@ -20,104 +32,276 @@ final class QueueWorker implements Registration {
             Failures.EXPIRED,
             Failures.CREDENTIALS_EXPIRED);
 
+    private static final class Lease {
+        final Job job;
+        final long lengthMs;
+        /** When the command that began or last extended the lease was sent. */
+        long renewedAt;
+        /** A stale receipt is expected, or has been logged. */
+        boolean isQuiet;
+
+        Lease(Job job, long renewedAt) {
+            this.job = job;
+            this.renewedAt = renewedAt;
+            lengthMs = job.lease().toMillis();
+        }
+
+        long dueAt() {
+            return renewedAt + lengthMs / 3;
+        }
+    }
+
+    private record Report(Lease lease, Object content, boolean isExtension) {}
+
+    final CompletableFuture<Boolean> ended = new CompletableFuture<>();
+
     private final Channel channel;
     private final WorkQueue queue;
     private final int concurrency;
     private final WorkQueue.Handler handler;
-    private final Semaphore free;
-    private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
-    private volatile boolean isStopped;
-    private volatile CompletableFuture<Boolean> waiting = new CompletableFuture<>();
+    private final Set<Lease> running = new LinkedHashSet<>();
+    private final Queue<Report> results = new ArrayDeque<>();
+    /** The number of jobs that are leased, but not read yet. */
+    private int arriving;
+
+    private boolean isReady;
+    private boolean isPolling;
+    private boolean isSending;
+    private boolean isAwake;
+    private volatile boolean isStopping;
+    private @Nullable Throwable failure;
+    private @Nullable Future<?> timer;
+    private @Nullable Future<?> limit;
 
     QueueWorker(Channel channel, WorkQueue queue, int concurrency, WorkQueue.Handler handler) {
         this.channel = channel;
         this.queue = queue;
         this.concurrency = concurrency;
         this.handler = handler;
-        free = new Semaphore(concurrency);
     }
 
-    /** Fails if the queue is missing or the session lacks its roles. */
-    Registration start() {
-        queue.isReady();
-        channel.threads.onWorker(this::serve);
-        return this;
+    void start() {
+        channel.threads.onLoop(this::wake);
     }
 
     @Override
     public CompletableFuture<?> closed() {
-        return Result.of(channel.threads, ended);
+        return Result.of(channel.threads, ended.copy());
     }
 
     @Override
     public void close() {
-        isStopped = true;
-        waiting.complete(false);
+        isStopping = true;
+        channel.threads.onLoop(this::wake);
     }
 
-    private void serve() {
-        try {
-            while (awaitFreePlace()) {
-                supply();
-            }
-            free.acquire(concurrency);
-        } catch (RuntimeException | InterruptedException error) {
-            if (!channel.session.isClosing() && ended.completeExceptionally(error)) {
-                Threads.LOG.log(Level.WARNING, "the worker of a queue has ended", error);
-            }
-        }
-        ended.complete(true);
-    }
-
-    /** Returns false if the worker has been stopped. */
-    private boolean awaitFreePlace() throws InterruptedException {
-        free.acquire();
-        free.release();
-        return !isStopped;
-    }
-
-    private void supply() throws InterruptedException {
-        try {
-            waiting = queue.awaitJobs(free.availablePermits(), Long.MAX_VALUE);
-            if (!isStopped && Failures.await(waiting)) {
-                for (Job job : queue.lease(free.availablePermits())) {
-                    free.acquire();
-                    channel.threads.onWorker(() -> run(job));
-                }
-            }
-        } catch (QuorateException error) {
-            boolean passes = channel.isPassing(error) || error.isOutcomeUnknown() || PASSING.contains(error.code());
-            if (!passes || channel.session.ended.isDone()) {
-                throw error;
-            }
-            Failures.await(channel.pause());
+    /** The step follows the tasks that are already queued, so that their results share a command. */
+    private void wake() {
+        if (!isAwake) {
+            isAwake = true;
+            channel.threads.onLoop(this::step);
         }
     }
 
-    /** If a report is lost, the lease expires and the job runs again. */
-    private void run(Job job) {
-        var finished = new CompletableFuture<Boolean>();
-        keep(job, finished);
-        CompletableFuture<Boolean> report;
-        try {
-            handler.handle(job);
-            report = job.isSettled ? finished : job.done();
-        } catch (Exception | Error error) {
-            Threads.LOG.log(Level.WARNING, "attempt " + job.attempt() + " of the job " + job.id() + " failed", error);
-            report = job.retry(error.toString());
-        }
-        finished.complete(true);
-        report.whenComplete((isValid, error) -> free.release());
-    }
-
-    private void keep(Job job, CompletableFuture<Boolean> finished) {
-        if (finished.isDone() || job.isSettled || channel.session.ended.isDone()) {
+    private void step() {
+        isAwake = false;
+        if (ended.isDone()) {
             return;
         }
-        var timer = channel.threads.after(
-                job.lease().toMillis() / 3,
-                () -> channel.threads.onWorker(
-                        () -> job.extend().whenComplete((isValid, error) -> keep(job, finished))));
-        finished.thenRun(() -> timer.cancel(false));
+        if (isStopping && running.isEmpty()) {
+            if (!isSending && results.isEmpty() && arriving == 0) {
+                end();
+                return;
+            }
+            limit = limit != null ? limit : channel.threads.after(QueueWorkers.FINISH_MS, this::giveUp);
+        }
+        if (!isSending) {
+            proceed(isStopping ? 0 : concurrency - running.size() - arriving);
+        }
+    }
+
+    private void proceed(int free) {
+        cancel(timer);
+        long now = Threads.now();
+        long nextAt = Long.MAX_VALUE;
+        var reports = new ArrayList<Report>();
+        for (Lease lease : running) {
+            nextAt = Math.min(nextAt, lease.dueAt());
+            if (lease.dueAt() <= now) {
+                reports.add(new Report(lease, lease.job.report("extend", null, lease.lengthMs), true));
+            }
+        }
+        while (!results.isEmpty() && reports.size() < WorkQueue.BATCH_JOBS_MAX) {
+            reports.add(results.remove());
+        }
+        if (!reports.isEmpty() || (free > 0 && isReady)) {
+            isReady = false;
+            isSending = true;
+            send(reports, free);
+            return;
+        }
+        if (free > 0 && !isPolling) {
+            isPolling = true;
+            poll(free);
+        }
+        timer = running.isEmpty() ? null : channel.threads.after(nextAt - now, this::wake);
+    }
+
+    private void send(List<Report> reports, int max) {
+        long sentAt = Threads.now();
+        var contents = reports.stream().map(Report::content).toList();
+        onAnswer(queue.exchange(contents, max), () -> repeat(reports), answer -> {
+            if (answer != null) {
+                accept(answer, reports, sentAt);
+            }
+            reports.forEach(report -> report.lease().renewedAt = sentAt);
+            isSending = false;
+        });
+    }
+
+    /** A repeat takes no jobs, because the worker may have been stopped meanwhile. */
+    private void repeat(List<Report> reports) {
+        reports.forEach(report -> report.lease().isQuiet |= !report.isExtension());
+        isSending = !reports.isEmpty();
+        if (isSending) {
+            send(reports, 0);
+        }
+    }
+
+    private void accept(Answer answer, List<Report> reports, long sentAt) {
+        JsonNode reply = answer.reply("jobs");
+        if (reply.path("stale").asInt() > 0) {
+            logLost(reply.path("stale").asInt(), reports);
+        }
+        int count = reply.path("count").asInt();
+        if (count > 0) {
+            arriving += count;
+            receive(answer, count, sentAt);
+        }
+    }
+
+    /** A receipt that is stale before its lease could expire belongs to a job that was finished or deleted. */
+    private void logLost(int stale, List<Report> reports) {
+        var late = new ArrayList<String>();
+        for (Report report : reports) {
+            Lease lease = report.lease();
+            if (!lease.isQuiet && lease.renewedAt + lease.lengthMs <= Threads.now()) {
+                lease.isQuiet = true;
+                late.add(lease.job.id());
+            }
+        }
+        if (!late.isEmpty()) {
+            Threads.LOG.log(
+                    Level.WARNING,
+                    "lost the lease of " + Math.min(stale, late.size()) + " of these jobs, which may run twice: "
+                            + String.join(", ", late));
+        }
+    }
+
+    private void poll(int max) {
+        onAnswer(queue.awaitJobs(max, Long.MAX_VALUE), () -> isPolling = false, hasJobs -> {
+            isReady = Boolean.TRUE.equals(hasJobs);
+            isPolling = false;
+        });
+    }
+
+    private void receive(Answer taken, int count, long sentAt) {
+        onAnswer(queue.leasedBy(taken), () -> receive(taken, count, sentAt), jobs -> {
+            arriving -= count;
+            if (jobs != null) {
+                jobs.forEach(job -> begin(new Lease(job, sentAt)));
+            }
+        });
+    }
+
+    private void begin(Lease lease) {
+        if (isStopping) {
+            results.add(new Report(lease, lease.job.report("release", null, null), false));
+        } else {
+            running.add(lease);
+            channel.threads.onWorker(() -> {
+                Object outcome = handle(lease.job);
+                channel.threads.onLoop(() -> finish(lease, outcome));
+            });
+        }
+    }
+
+    private Object handle(Job job) {
+        try {
+            queue.workers.call(handler, job);
+            return job.report("done", null, null);
+        } catch (Throwable error) {
+            Threads.LOG.log(Level.WARNING, "attempt " + job.attempt() + " of the job " + job.id() + " failed", error);
+            return job.report("retry", error.toString(), null);
+        }
+    }
+
+    private void finish(Lease lease, Object outcome) {
+        running.remove(lease);
+        if (!lease.job.isSettled) {
+            Object own = lease.job.ownReport.get();
+            lease.isQuiet |= own != null;
+            results.add(new Report(lease, own != null ? own : outcome, false));
+        }
+        wake();
+    }
+
+    /** Receives the answer to a call, or null after a failure that has stopped the worker. */
+    private interface Receiver<T> {
+        void accept(@Nullable T answer);
+    }
+
+    /** Runs {@code again} after a failure that passes. */
+    private <T> void onAnswer(CompletableFuture<T> call, Runnable again, Receiver<T> receiver) {
+        call.whenComplete((answer, error) -> {
+            if (error != null && passes(error)) {
+                channel.pause(FAILURE_PAUSE_MS).whenComplete((paused, over) -> resume(again));
+                return;
+            }
+            resume(() -> {
+                if (error != null) {
+                    failure = failure != null ? failure : Failures.cause(error);
+                    isStopping = true;
+                }
+                receiver.accept(answer);
+            });
+        });
+    }
+
+    private void resume(Runnable task) {
+        channel.threads.onLoop(() -> {
+            if (!ended.isDone()) {
+                task.run();
+                wake();
+            }
+        });
+    }
+
+    private boolean passes(Throwable error) {
+        return !channel.session.isClosing()
+                && Failures.cause(error) instanceof QuorateException known
+                && (channel.isPassing(known) || known.isOutcomeUnknown() || PASSING.contains(known.code()));
+    }
+
+    private void giveUp() {
+        Threads.LOG.log(Level.WARNING, "the worker of a queue has stopped without an answer, so jobs may run again");
+        end();
+    }
+
+    private void end() {
+        cancel(timer);
+        cancel(limit);
+        if (failure == null || (channel.session.isClosing() && !channel.session.ended.isCompletedExceptionally())) {
+            ended.complete(true);
+        } else {
+            Threads.LOG.log(Level.WARNING, "the worker of a queue has ended", failure);
+            ended.completeExceptionally(failure);
+        }
+    }
+
+    private static void cancel(@Nullable Future<?> scheduled) {
+        if (scheduled != null) {
+            scheduled.cancel(false);
+        }
     }
 }

@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import quorate.protocol.Answer;
 import quorate.protocol.Channel;
 import quorate.protocol.Failures;
@@ -14,7 +15,9 @@ import quorate.protocol.Result;
 
 /** Takes the jobs of one work queue. */
 public final class WorkQueue {
-    private static final int BATCH_JOBS_MAX = 256;
+    static final int BATCH_JOBS_MAX = 256;
+
+    final QueueWorkers workers;
 
     private final Channel channel;
     private final String name;
@@ -26,7 +29,8 @@ public final class WorkQueue {
         void handle(Job job) throws Exception;
     }
 
-    WorkQueue(Channel channel, String name) {
+    WorkQueue(Channel channel, QueueWorkers workers, String name) {
+        this.workers = workers;
         this.channel = channel;
         this.name = name;
     }
@@ -36,7 +40,8 @@ public final class WorkQueue {
      */
     public CompletableFuture<List<Job>> take(int max, Duration wait) {
         checkCount("max", max);
-        long until = System.nanoTime() + wait.toNanos();
+        // This conversion saturates, and the differences below are right even if the sum overflows.
+        long until = System.nanoTime() + Math.max(0, TimeUnit.NANOSECONDS.convert(wait));
         var taken = new CompletableFuture<List<Job>>();
         taken.completeAsync(
                 () -> {
@@ -62,10 +67,16 @@ public final class WorkQueue {
     public CompletableFuture<Registration> work(int concurrency, Handler handler) {
         checkCount("concurrency", concurrency);
         var worker = new QueueWorker(channel, this, concurrency, Objects.requireNonNull(handler));
-        return Result.opening(channel.threads, channel.threads.blocking(worker::start), Registration::close);
+        CompletableFuture<Registration> started = channel.threads.blocking(() -> {
+            // This read fails if the queue is missing or the session lacks its roles.
+            isReady();
+            workers.start(worker);
+            return worker;
+        });
+        return Result.opening(channel.threads, started, Registration::close);
     }
 
-    boolean isReady() {
+    private boolean isReady() {
         return Failures.await(
                         channel.read(new Read(Read.Kind.QUERY, waiting(0, 0), channel.timeout, "linearizable", null)))
                 .asBoolean();
@@ -75,14 +86,24 @@ public final class WorkQueue {
         return channel.poll(limitMs -> waiting(max, Math.min(waitMs, limitMs))).thenApply(JsonNode::asBoolean);
     }
 
-    List<Job> lease(int max) {
+    CompletableFuture<Answer> exchange(List<Object> reports, int max) {
+        return channel.writeFirst(Json.variant("take_jobs", "queue", name, "settle", reports, "max", max));
+    }
+
+    /** The read counts as a poll, so that it neither waits behind the program's reads nor is refused with them. */
+    CompletableFuture<List<Job>> leasedBy(Answer taken) {
+        var query = Json.variant("jobs", "queue", name, "lease", taken.index().text());
+        return channel.read(new Read(Read.Kind.POLL, query, channel.timeout))
+                .thenApply(jobs -> Json.list(jobs, fields -> new Job(channel, name, fields)));
+    }
+
+    private List<Job> lease(int max) {
         Answer answer =
                 Failures.await(channel.write(Json.variant("take_jobs", "queue", name, "max", max), channel.timeout));
         if (answer.reply("jobs").path("count").asInt() == 0) {
             return List.of();
         }
-        var query = Json.variant("jobs", "queue", name, "lease", answer.index().text());
-        return Json.list(Failures.await(channel.query(query)), fields -> new Job(channel, name, fields));
+        return Failures.await(leasedBy(answer));
     }
 
     private Object waiting(int max, long waitMs) {

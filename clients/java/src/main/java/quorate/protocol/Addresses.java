@@ -33,6 +33,10 @@ public final class Addresses {
             var url = new URI(address.strip());
             String scheme =
                     String.valueOf(url.getScheme()).toLowerCase(Locale.ROOT).replace("http", "ws");
+            if (url.getHost() == null && String.valueOf(url.getRawAuthority()).contains("_")) {
+                throw new IllegalArgumentException("Java cannot connect to '" + address
+                        + "', because its host name has an underscore: use an alias without one, or the IP address");
+            }
             if (!Set.of("ws", "wss").contains(scheme) || url.getHost() == null || url.getPort() > 65_535) {
                 throw new IllegalArgumentException(advice);
             }

@@ -63,6 +63,14 @@ public final class Channel {
                 (text, answer) -> session.outbox.add(new Outbox.Command(text, deadline, false, answer)));
     }
 
+    /** Sends a command before those that wait for room in the window, and without a time limit. */
+    public CompletableFuture<Answer> writeFirst(Object command) {
+        return enter(() -> Json.write(command), Origin.LIBRARY, (text, answer) -> {
+            session.outbox.addFirst(new Outbox.Command(text, Long.MAX_VALUE, false, answer));
+            session.outbox.flush();
+        });
+    }
+
     /** Sends a command whose effect ends with the session. It outlasts outages and changes of roles. */
     public CompletableFuture<Answer> insist(Object command) {
         return enter(() -> Json.write(command), Origin.LIBRARY, this::insist);

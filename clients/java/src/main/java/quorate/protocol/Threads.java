@@ -140,7 +140,7 @@ public final class Threads {
     }
 
     /** Returns a monotonic time in milliseconds. */
-    static long now() {
+    public static long now() {
         return System.nanoTime() / 1_000_000;
     }
 
