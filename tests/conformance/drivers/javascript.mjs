@@ -119,10 +119,14 @@ const openStream = async (session, { call, path, selector, stream, last }) => {
   return { close: () => lock.release() };
 };
 
-/** @type {(job: Job, stream: string) => Promise<void>} */
-const handleJob = async (job, stream) => {
+/** @type {(session: Session, job: Job, stream: string) => Promise<void>} */
+const handleJob = async (session, job, stream) => {
   send({ stream, event: job });
-  if (job.value === 'slow') await sleep(4000);
+  if (job.value === 'slow') await sleep(4000).then(() => session.info());
+  if (job.value === 'quiet') await sleep(2000);
+  if (job.value === 'crash') process.exit(70);
+  if (job.value === 'close') await sleep(1).then(() => session.close());
+  if (job.value === 'busy') await Promise.all(Array.from({ length: 4000 }, (_, number) => session.publish('busy', number))).then(() => sleep(6000));
   if (job.value === 'fail') throw new Error('as requested');
   if (job.value === 'reject') await job.reject('as requested');
 };
@@ -131,7 +135,7 @@ const handleJob = async (job, stream) => {
 const startWorker = (session, { queue, stream }) => {
   const stop = new AbortController();
   session
-    .work(queue, (job) => handleJob(job, stream), { concurrency: 2, signal: stop.signal })
+    .work(queue, (job) => handleJob(session, job, stream), { concurrency: 2, signal: stop.signal })
     .then(() => send({ stream, event: { kind: 'stopped' } }));
   return { close: async () => stop.abort() };
 };

@@ -19,6 +19,7 @@ class Driver:
         self.streams: dict[str, asyncio.Queue[Json]] = defaultdict(asyncio.Queue)
 
     async def start(self, command: list[str]) -> None:
+        self.command = command
         with self.log.open("w") as log:
             self.process = await asyncio.create_subprocess_exec(
                 *command, cwd=self.log.parent, stdin=PIPE, stdout=PIPE, stderr=log, limit=LINE_BYTES_MAX
@@ -38,6 +39,10 @@ class Driver:
 
     def send(self, call: Json) -> None:
         self.process.stdin.write(json.dumps(call).encode() + b"\n")
+
+    async def restart(self) -> None:
+        await self.stop()
+        await self.start(self.command)
 
     async def stop(self) -> None:
         with suppress(ProcessLookupError):

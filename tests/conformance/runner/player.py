@@ -10,6 +10,7 @@ from .scenario import Json, Scenario, fill, matches
 from .stage import Stage
 
 STEP_S = 30
+CRASH_CODE = 70
 
 
 class Player:
@@ -70,6 +71,11 @@ class Player:
                 relays = [relay for (name, _), relay in self.stage.relays.items() if name == self.name]
                 received = sum(relay.received_bytes for relay in relays)
                 assert received <= limit, f"received {received} bytes"
+            case {"crashed": True}:
+                while "exited" not in (answer := await self.driver.answers.get()):
+                    pass
+                check(answer, {"exited": CRASH_CODE})
+                await self.driver.restart()
             case {"sleep": seconds}:
                 await asyncio.sleep(seconds)
             case _:

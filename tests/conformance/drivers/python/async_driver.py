@@ -28,14 +28,21 @@ async def watch(lock: quorate.Lock, call: Json) -> None:
         translate.emit(call, kind="lost")
 
 
-async def handle_job(call: Json, job: quorate.Job) -> None:
+async def handle_job(client: quorate.Client, call: Json, job: quorate.Job) -> None:
     await asyncio.sleep(translate.begin_job(call, job))
     if job.value == "reject":
         await job.reject("as requested")
+    elif job.value == "slow":
+        await client.session(client.session_id)
+    elif job.value == "close":
+        await client.close()
+    elif job.value == "busy":
+        await asyncio.gather(*(client.publish("busy", number) for number in range(4000)))
+        await asyncio.sleep(6)
 
 
 async def work(client: quorate.Client, call: Json, stop: asyncio.Event) -> None:
-    await client.work(call["queue"], lambda job: handle_job(call, job), concurrency=2, stop=stop)
+    await client.work(call["queue"], lambda job: handle_job(client, call, job), concurrency=2, stop=stop)
     translate.emit(call, kind="stopped")
 
 

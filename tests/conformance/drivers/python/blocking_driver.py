@@ -4,6 +4,7 @@ import json
 import sys
 import time
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from threading import Event, Thread
 from typing import Any
 
@@ -28,14 +29,22 @@ def watch(lock: quorate.sync.Lock, call: Json) -> None:
         translate.emit(call, kind="lost")
 
 
-def handle_job(call: Json, job: quorate.sync.Job) -> None:
+def handle_job(client: quorate.sync.Client, call: Json, job: quorate.sync.Job) -> None:
     time.sleep(translate.begin_job(call, job))
     if job.value == "reject":
         job.reject("as requested")
+    elif job.value == "slow":
+        client.session(client.session_id)
+    elif job.value == "close":
+        client.close()
+    elif job.value == "busy":
+        with ThreadPoolExecutor(64) as threads:
+            list(threads.map(lambda number: client.publish("busy", number), range(4000)))
+        time.sleep(6)
 
 
 def work(client: quorate.sync.Client, call: Json, stop: Event) -> None:
-    client.work(call["queue"], lambda job: handle_job(call, job), concurrency=2, stop=stop)
+    client.work(call["queue"], lambda job: handle_job(client, call, job), concurrency=2, stop=stop)
     translate.emit(call, kind="stopped")
 
 

@@ -3,6 +3,7 @@
 import functools
 import json
 import operator
+import os
 import sys
 import threading
 from collections.abc import Callable
@@ -99,9 +100,11 @@ def job_fields(job: Any) -> Json:
 def begin_job(call: Json, job: Any) -> float:
     """Returns the seconds that the job takes."""
     emit(call, **job_fields(job))
+    if job.value == "crash":
+        os._exit(70)
     if job.value == "fail":
         raise ValueError("as requested")
-    return 4 if job.value == "slow" else 0
+    return 4 if job.value == "slow" else 2 if job.value == "quiet" else 0
 
 
 def unchanged(result: Any) -> Any:

@@ -260,18 +260,38 @@ fn job_fields(job: &Job) -> Json {
 
 async fn work(client: Client, queue: String, stream: String, stopped: oneshot::Receiver<()>) {
     let stop = async { stopped.await.unwrap_or_default() };
-    match client.work(&queue, 2, stop, |job| handle_job(job, stream.clone())).await {
+    match client.work(&queue, 2, stop, |job| handle_job(client.clone(), job, stream.clone())).await
+    {
         Ok(()) => emit(&stream, &json!({"kind": "stopped"})),
         Err(error) => emit(&stream, &json!({"kind": "failed", "text": error.to_string()})),
     }
 }
 
-async fn handle_job(job: Job, stream: String) -> Settlement {
+async fn handle_job(client: Client, job: Job, stream: String) -> Settlement {
     emit(&stream, &job_fields(&job));
     match job.value() {
         Some(Value::String("fail")) => return job.retry("as requested"),
         Some(Value::String("reject")) => return job.reject("as requested"),
-        Some(Value::String("slow")) => tokio::time::sleep(Duration::from_secs(4)).await,
+        Some(Value::String("slow")) => {
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            if let Err(error) = client.session_info().await {
+                return job.retry(error);
+            }
+        }
+        Some(Value::String("quiet")) => tokio::time::sleep(Duration::from_secs(2)).await,
+        Some(Value::String("crash")) => std::process::exit(70),
+        Some(Value::String("close")) => client.close().await,
+        Some(Value::String("busy")) => {
+            let mut writes = JoinSet::new();
+            for _ in 0..4_000 {
+                let client = client.clone();
+                writes.spawn(async move { client.publish("busy", "line").await.is_ok() });
+            }
+            if writes.join_all().await.contains(&false) {
+                return job.retry("a write has failed");
+            }
+            tokio::time::sleep(Duration::from_secs(6)).await;
+        }
         _ => {}
     }
     job.done()

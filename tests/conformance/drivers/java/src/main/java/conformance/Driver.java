@@ -20,7 +20,9 @@ import java.util.Optional;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
+import java.util.stream.IntStream;
 import quorate.Client;
 import quorate.Event;
 import quorate.Job;
@@ -172,7 +174,7 @@ public final class Driver {
                         .orElse(null);
             case "work" -> {
                 var queue = client.queue(call.path("queue").asText());
-                var worker = queue.work(2, job -> handleJob(call, job)).join();
+                var worker = queue.work(2, job -> handleJob(client, call, job)).join();
                 worker.closed().thenRun(() -> emit(call, Map.of("kind", "stopped")));
                 yield keep(call, worker);
             }
@@ -194,10 +196,23 @@ public final class Driver {
                 "path", job.path(), "value", json(job.value()), "attempt", job.attempt(), "receipt", job.receipt());
     }
 
-    private static void handleJob(JsonNode call, Job job) throws InterruptedException {
+    private static void handleJob(Client client, JsonNode call, Job job) throws InterruptedException {
         emit(call, job(job));
         if (job.value().equals(Value.of("slow"))) {
             Thread.sleep(4_000);
+            client.sessions().own().join();
+        } else if (job.value().equals(Value.of("quiet"))) {
+            Thread.sleep(2_000);
+        } else if (job.value().equals(Value.of("crash"))) {
+            Runtime.getRuntime().halt(70);
+        } else if (job.value().equals(Value.of("close"))) {
+            client.close();
+        } else if (job.value().equals(Value.of("busy"))) {
+            // The blocking callbacks take the 6 s.
+            IntStream.range(0, 4_000)
+                    .mapToObj(number -> client.publish("busy", number).thenRun(() -> LockSupport.parkNanos(1_500_000)))
+                    .toList()
+                    .forEach(CompletableFuture::join);
         } else if (job.value().equals(Value.of("fail"))) {
             throw new IllegalStateException("as requested");
         } else if (job.value().equals(Value.of("reject"))) {
