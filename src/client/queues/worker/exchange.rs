@@ -22,7 +22,7 @@ pub(super) struct Exchanged {
 
 impl Client {
     /// Settles receipts and takes up to `max` jobs. Returns `None` if a command without receipts has failed for now.
-    pub(super) async fn exchange(
+    pub(super) async fn report_and_take(
         &self,
         queue: &str,
         settle: Vec<Settlement>,

@@ -168,7 +168,7 @@ impl<'a> Worker<'a> {
         }
         self.sent = Some(batch);
         self.calls.push(Box::pin(async move {
-            Reply::Exchanged(client.exchange(queue, settle, max).await)
+            Reply::Exchanged(client.report_and_take(queue, settle, max).await)
         }));
     }
 

@@ -1,6 +1,5 @@
 package tests;
 
-import static java.util.Objects.requireNonNull;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -14,6 +13,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
 import quorate.Client;
+import quorate.Event;
 import quorate.Quorate;
 import quorate.Registration;
 
@@ -83,8 +83,10 @@ class WorkersTest extends ClusterCase {
     void aListenerThatLeavesItsInterruptFlagSetKeepsItsFeed() throws Exception {
         Client client = open(admin());
         var values = new LinkedBlockingQueue<Long>();
-        client.subscribe(">interrupted", Long.class, (path, value) -> {
-                    values.add(requireNonNull(value));
+        client.subscribe(">interrupted", event -> {
+                    if (event instanceof Event.Update update) {
+                        values.add(update.value().asLong());
+                    }
                     Thread.currentThread().interrupt();
                 })
                 .join();
