@@ -1,6 +1,7 @@
 """The commands of a worker, its lost leases, and its end."""
 
 import asyncio
+import sys
 import time
 from typing import Any
 from unittest.mock import patch
@@ -8,6 +9,17 @@ from unittest.mock import patch
 import quorate
 from quorate._protocol.session import Session
 from relay import RelayCase
+
+INTERRUPTED = """
+import os, signal, sys, time, quorate.sync
+signal.signal(signal.SIGINT, signal.default_int_handler)
+def handle(job):
+    os.kill(os.getpid(), signal.SIGINT)
+    time.sleep(2)
+    client.set("interrupted-result", job.value)
+with quorate.sync.connect(sys.argv[1], principal="admin", password=sys.argv[2]) as client:
+    client.work("interrupted", handle)
+"""
 
 
 class Workers(RelayCase):
@@ -98,3 +110,10 @@ class Workers(RelayCase):
             working.cancel()
         [job] = await self.admin.take_jobs("cancelled", wait=60)
         self.assertEqual(job.error, "the handler was cancelled")
+
+    async def test_ctrl_c_lets_a_blocking_worker_finish_its_job(self) -> None:
+        await self.fill("interrupted", 2, "--lease", "10m", "--ordered")
+        words = ["-c", INTERRUPTED, self.cluster.urls[0], self.cluster.password()]
+        program = await asyncio.create_subprocess_exec(sys.executable, *words, stderr=asyncio.subprocess.PIPE)
+        self.assertRegex((await program.communicate())[1], b"KeyboardInterrupt\n$")
+        self.assertEqual([(job.value, job.attempt) for job in await self.admin.take_jobs("interrupted")], [(1, 1)])
