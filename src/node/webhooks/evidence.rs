@@ -182,7 +182,7 @@ mod tests {
             |it| (it.is_alone, it.retry_after) = (true, Some(Duration::from_secs(9))),
         ];
         for kind in kinds {
-            assert_eq!(deaths(1, 168 * HOUR, kind), []);
+            assert!(deaths(1, 168 * HOUR, kind).is_empty());
         }
     }
 

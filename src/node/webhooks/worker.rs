@@ -171,7 +171,7 @@ impl Worker {
         let count = self.settle.len().min(BATCH_JOBS_MAX);
         let command = Command::TakeJobs(TakeJobs {
             queue: self.queue.clone(),
-            settle: self.settle[..count].to_vec(),
+            settle: self.settle.iter().take(count).cloned().collect(),
             max,
             from_turn: self.first_turn().unwrap_or(0),
         });
