@@ -154,7 +154,7 @@ mod tests {
     /// Fails the jobs of one ordered path for this long, at the nodes in turn. Returns the times at which jobs died.
     fn deaths(attempts: u32, outage: Duration, change: fn(&mut Failure)) -> Vec<Duration> {
         let mut nodes: [Evidence; 3] = Default::default();
-        let (began, mut passed) = (Instant::now(), Duration::ZERO);
+        let (began, mut passed) = (quorate_runtime::clock::Clock::system().now(), Duration::ZERO);
         let (mut attempt, mut deaths) = (1, Vec::new());
         for node in (0..3).cycle() {
             let mut failure = failure(deaths.len() as u64, attempt, &nodes[node]);
@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn a_failure_beside_an_accepted_job_uses_an_attempt_and_pauses_nothing() {
-        let (mut evidence, now) = (Evidence::default(), Instant::now());
+        let (mut evidence, now) =
+            (Evidence::default(), quorate_runtime::clock::Clock::system().now());
         let mut total = Duration::ZERO;
         for attempt in 1..10 {
             let failure = failure(1, attempt, &evidence);
@@ -210,7 +211,8 @@ mod tests {
 
     #[test]
     fn a_job_that_fails_before_and_after_an_accepted_one_uses_an_attempt() {
-        let (mut evidence, now) = (Evidence::default(), Instant::now());
+        let (mut evidence, now) =
+            (Evidence::default(), quorate_runtime::clock::Clock::system().now());
         assert!(!evidence.judge(failure(1, 1, &evidence), now).uses_attempt);
         assert!(!evidence.is_down());
         assert!(!evidence.judge(failure(1, 1, &evidence), now + DOUBT_TIME).uses_attempt);

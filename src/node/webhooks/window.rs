@@ -86,7 +86,7 @@ mod tests {
     /// Works off an endless backlog for two seconds. `latency` gets the number of a request and the number of running ones.
     /// Returns the accepted requests, and the most that ran at a time.
     fn run(latency: fn(u64, usize) -> u64) -> (usize, usize) {
-        let began = Instant::now();
+        let began = quorate_runtime::clock::Clock::system().now();
         let (mut window, mut answers) = (Window::new(began), BTreeMap::new());
         let (mut now, mut accepted, mut most) = (began, 0, 0);
         while now - began < Duration::from_secs(2) {

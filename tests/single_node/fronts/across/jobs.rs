@@ -1,5 +1,4 @@
 //! Operators list, inspect, run and delete jobs in every state.
-#![expect(clippy::indexing_slicing, reason = "a field that an answer lacks fails the test")]
 
 use std::time::Duration;
 
