@@ -1,6 +1,6 @@
 """Checks on real nodes that work queues and webhooks lose nothing, and that a full queue stops no other publisher.
 
-It needs curl, openssl, 8,192 file descriptors and 400 ports. The packages paho-mqtt, standardwebhooks and websockets
+It needs curl, openssl, 8,192 file descriptors and 440 ports. The packages paho-mqtt, standardwebhooks and websockets
 must be in $QUORATE_MODULES/python, by default in target/tools/python. Use a release build with --full.
 """
 
@@ -21,10 +21,10 @@ sys.path[:1] = [*(str(ROOT / folder) for folder in FOLDERS), str(PACKAGES)]
 
 from crowds.nodes import started
 
-from queues import answers, full_queue, hostile_text, kills, mqtt_workers, outage, roles, single_jobs
+from queues import answers, full_queue, hostile_text, kills, mqtt_workers, outage, roles, rolling, single_jobs
 
 CHECKS = kills.CHECKS | outage.CHECKS | answers.CHECKS | full_queue.CHECKS | hostile_text.CHECKS | mqtt_workers.CHECKS
-CHECKS |= roles.CHECKS | single_jobs.CHECKS
+CHECKS |= roles.CHECKS | single_jobs.CHECKS | rolling.CHECKS
 PORTS_PER_CHECK = 40
 # These only end a check that hangs.
 TIMEOUT_S, FULL_TIMEOUT_S = 240, 1800
