@@ -103,6 +103,36 @@ pub struct ConnectionSlot {
     pub(crate) work: Arc<AtomicUsize>,
 }
 
+/// Files that the node's own requests borrow from those for clients, until it is dropped.
+#[derive(Debug)]
+pub struct FileLoan {
+    admission: Arc<Admission>,
+    files: u64,
+}
+
+impl FileLoan {
+    #[must_use]
+    pub fn new(context: &GatewayContext) -> Self {
+        Self { admission: Arc::clone(&context.admission), files: 0 }
+    }
+
+    /// Returns how many of the wanted files it has now. An eighth of the clients' files is never lent.
+    pub fn resize(&mut self, wanted: usize) -> usize {
+        let mut counts = self.admission.lock();
+        let others = counts.all.files - self.files;
+        let free = (self.admission.files.open() / 8 * 7).saturating_sub(others);
+        self.files = free.min(wanted as u64);
+        counts.all.files = others + self.files;
+        self.files as usize
+    }
+}
+
+impl Drop for FileLoan {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
 impl ConnectionKind {
     fn bytes(self, class: ClientClass) -> u64 {
         match self {

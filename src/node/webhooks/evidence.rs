@@ -53,8 +53,10 @@ struct Streak {
     /// Zero until the receiver counts as down.
     pause: Duration,
     paused_until: Instant,
-    /// The attempts that were used without evidence, and the time of the last one.
-    unproven: (u32, Instant),
+    /// The attempts that were used without evidence.
+    unproven: u32,
+    /// The queue's only job and its attempt, and when this node first saw that attempt fail.
+    lone: Option<((Position, u32), Instant)>,
 }
 
 /// What one node knows about the receiver of one webhook.
@@ -96,14 +98,24 @@ impl Evidence {
         if self.failed.len() >= REMEMBERED_MAX {
             self.failed.clear();
         }
-        // In a quiet queue, no other request runs beside this one. A job that fails before and after another one is accepted is bad.
-        let accepted_before = self.failed.insert(job, self.accepted).unwrap_or(accepted_before);
-        let asked = retry_after.unwrap_or_default();
-        if was_sent && self.accepted > accepted_before {
-            return Verdict { uses_attempt: true, delay: jittered(backoff(attempt)).max(asked) };
+        let at_last_failure = self.failed.insert(job, self.accepted);
+        // A receiver that limits its rate accepts some jobs and postpones the others, which are not at fault.
+        if let Some(asked) = retry_after.filter(|_| self.accepted > accepted_before) {
+            return Verdict { uses_attempt: false, delay: asked.max(DOUBT_TIME) };
         }
-        let first =
-            Streak { began: now, pause: Duration::ZERO, paused_until: now, unproven: (0, now) };
+        // In a quiet queue, no other request runs beside this one. A job that fails before and after another one is accepted is bad.
+        let may_be_bad = was_sent && retry_after.is_none();
+        if may_be_bad && self.accepted > at_last_failure.unwrap_or(accepted_before) {
+            return Verdict { uses_attempt: true, delay: jittered(backoff(attempt)) };
+        }
+        let asked = retry_after.unwrap_or_default();
+        let first = Streak {
+            began: now,
+            pause: Duration::ZERO,
+            paused_until: now,
+            unproven: 0,
+            lone: None,
+        };
         let streak = self.streak.get_or_insert(first);
         let length = now - streak.began;
         let is_down = length >= DOUBT_TIME || !was_sent || retry_after.is_some();
@@ -113,12 +125,11 @@ impl Evidence {
         streak.paused_until = streak.paused_until.max(now + streak.pause.max(asked));
         // No evidence can come for the only job, so it uses its attempts at the pace of a bad job. The count continues with the
         // next job of an ordered path, so that an outage does not kill one after the other.
-        let (count, last) = streak.unproven;
-        let is_due = now - last >= backoff(attempt.max(count + 1)) / BACKOFF_FACTOR;
-        let uses_attempt = is_alone && was_sent && retry_after.is_none() && is_due;
-        if uses_attempt {
-            streak.unproven = (count + 1, now);
-        }
+        let seen = streak.lone.filter(|(seen, _)| *seen == (job, attempt));
+        streak.lone = (is_alone && may_be_bad).then_some(seen.unwrap_or(((job, attempt), now)));
+        let wait = backoff(attempt.saturating_sub(1).max(streak.unproven));
+        let uses_attempt = streak.lone.is_some_and(|(_, since)| now - since >= wait);
+        streak.unproven += u32::from(uses_attempt);
         Verdict { uses_attempt, delay: (length / 2).clamp(DOUBT_TIME, RELEASE_MAX).max(asked) }
     }
 }
@@ -189,9 +200,9 @@ mod tests {
     #[test]
     fn the_only_job_dies_after_days_and_its_successors_do_not_follow_at_once() {
         let default = deaths(10, 72 * HOUR, |it| it.is_alone = true);
-        assert!(matches!(default[..], [death] if death > 24 * HOUR), "{default:?}");
+        assert!(matches!(default[..], [death] if death > 48 * HOUR), "{default:?}");
         let few = deaths(3, HOUR, |it| it.is_alone = true);
-        assert!(few[0] < Duration::from_secs(60) && few.len() < 8, "{few:?}");
+        assert!(few[0] < Duration::from_secs(120) && few.len() < 8, "{few:?}");
     }
 
     #[test]
@@ -207,6 +218,21 @@ mod tests {
             total += verdict.delay;
         }
         assert!((48 * HOUR..72 * HOUR).contains(&total), "{total:?}");
+    }
+
+    #[test]
+    fn a_receiver_that_limits_its_rate_costs_no_attempt_and_gets_its_pause() {
+        let (mut evidence, now) =
+            (Evidence::default(), quorate_runtime::clock::Clock::system().now());
+        let postponed =
+            |evidence: &Evidence| Failure { retry_after: Some(HOUR), ..failure(1, 1, evidence) };
+        let beside_another = postponed(&evidence);
+        evidence.accept(Position::end_of_entry(2));
+        let verdict = Verdict { uses_attempt: false, delay: HOUR };
+        assert_eq!((evidence.judge(beside_another, now), evidence.paused_until()), (verdict, None));
+        evidence.accept(Position::end_of_entry(3));
+        assert_eq!(evidence.judge(postponed(&evidence), now), verdict);
+        assert_eq!(evidence.paused_until(), Some(now + HOUR));
     }
 
     #[test]

@@ -21,6 +21,8 @@ pub(super) struct Window {
     running: BTreeMap<Ticket, String>,
     begun: u64,
     size: usize,
+    /// The most requests for which the node has sockets.
+    sockets: usize,
     /// The smoothed time of accepted requests, and its value without load.
     latency: Option<(Duration, Duration)>,
     /// Requests that began earlier have been overtaken. They take no place in the window, so jobs that hang do not delay the others.
@@ -29,7 +31,14 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(now: Instant) -> Self {
-        Self { running: BTreeMap::new(), begun: 0, size: WINDOW_MIN, latency: None, overtaken: now }
+        Self {
+            running: BTreeMap::new(),
+            begun: 0,
+            size: WINDOW_MIN,
+            sockets: WINDOW_MIN,
+            latency: None,
+            overtaken: now,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -40,11 +49,17 @@ impl Window {
         self.running.values()
     }
 
+    /// Asks `lend` for the sockets beyond those of the smallest window, so that the running requests can double.
+    pub(super) fn borrow_sockets(&mut self, lend: impl FnOnce(usize) -> usize) {
+        let wanted = (2 * self.running.len()).clamp(WINDOW_MIN, IN_FLIGHT_MAX);
+        self.sockets = WINDOW_MIN + lend(wanted - WINDOW_MIN);
+    }
+
     /// The number of requests that may begin.
     pub(super) fn room(&self, is_down: bool) -> usize {
         let size = if is_down { PROBES_MAX } else { self.size };
         let places = size.saturating_sub(self.running.range((self.overtaken, 0)..).count());
-        places.min(IN_FLIGHT_MAX.saturating_sub(self.running.len()))
+        places.min(self.sockets.saturating_sub(self.running.len()))
     }
 
     pub(super) fn begin(&mut self, receipt: String, now: Instant) -> Ticket {
@@ -90,10 +105,11 @@ mod tests {
         let (mut window, mut answers) = (Window::new(began), BTreeMap::new());
         let (mut now, mut accepted, mut most) = (began, 0, 0);
         while now - began < Duration::from_secs(2) {
-            for _ in 0..window.room(false) {
+            while window.room(false) > 0 {
                 let ticket = window.begin(String::new(), now);
                 let took = Duration::from_millis(latency(ticket.1, answers.len() + 1));
                 answers.insert((now + took, ticket), took);
+                window.borrow_sockets(|wanted| wanted);
             }
             most = most.max(answers.len());
             let ((ended, ticket), took) = answers.pop_first().unwrap();
@@ -106,6 +122,17 @@ mod tests {
     #[test]
     fn it_grows_up_to_the_limit_while_the_receiver_keeps_its_speed() {
         assert_eq!(run(|_, _| 200).1, IN_FLIGHT_MAX);
+    }
+
+    #[test]
+    fn it_begins_no_request_without_a_socket() {
+        let now = quorate_runtime::clock::Clock::system().now();
+        let mut window = Window { size: IN_FLIGHT_MAX, ..Window::new(now) };
+        while window.room(false) > 0 {
+            window.begin(String::new(), now);
+            window.borrow_sockets(|wanted| wanted.min(50));
+        }
+        assert_eq!(window.receipts().count(), WINDOW_MIN + 50);
     }
 
     #[test]

@@ -17,6 +17,7 @@ use quorate_domain::limits::ClientClass;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::work_queue::{BATCH_JOBS_MAX, JobResult, Queue, QueueAction, Settlement};
 use quorate_gateway::context::GatewayContext;
+use quorate_gateway::context::admission::FileLoan;
 use quorate_gateway::queues::{await_jobs, leased_jobs};
 use quorate_protocol::queues::WireJob;
 use quorate_runtime::clock::milliseconds;
@@ -59,7 +60,7 @@ pub(super) async fn run(
     queue: String,
     mut endpoints: watch::Receiver<Option<Arc<Endpoint>>>,
 ) {
-    let now = context.clock.now();
+    let (now, mut loan) = (context.clock.now(), FileLoan::new(&context));
     let mut worker = Worker {
         context,
         queue,
@@ -74,12 +75,19 @@ pub(super) async fn run(
     let mut requests = FuturesUnordered::new();
     let (mut endpoint, mut is_open) = (None, true);
     while is_open || !worker.window.is_empty() || !worker.settle.is_empty() {
+        // A receiver that is down would only make the stop wait for timeouts.
+        if !is_open && worker.settle.is_empty() && worker.evidence.is_down() {
+            return;
+        }
+        worker.window.borrow_sockets(|wanted| loan.resize(wanted));
         tokio::select! {
             biased;
             changed = endpoints.changed(), if is_open => {
                 is_open = changed.is_ok();
                 endpoint = endpoints.borrow_and_update().clone().filter(|_| is_open);
-                worker.evidence.end_pause();
+                if is_open {
+                    worker.evidence.end_pause();
+                }
                 continue;
             }
             () = tokio::time::sleep_until(worker.extend_at), if !worker.window.is_empty() => worker.extend(),

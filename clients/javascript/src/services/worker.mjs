@@ -5,6 +5,7 @@ import { ENDED, QuorateError, TRANSIENT } from '../errors.mjs';
 import { sleep, within } from '../time.mjs';
 import { BATCH_JOBS_MAX, jobOf, reportOf, settleJob } from './jobs.mjs';
 
+const RETRY_DELAY_MS_MAX = 30 * 24 * 3_600_000;
 const FINISH_MS = 30_000;
 const FAILURE_PAUSE_MS = 500;
 /** A worker outlasts a change of roles (203), a forgotten answer (205), and the end of a session that is renewed. */
@@ -147,7 +148,7 @@ export class QueueWorker {
     const settle = async (report) => {
       const { result, delay_ms: delay = 0 } = report;
       // An invalid report would make the node refuse the worker's whole command.
-      if (result !== 'extend' && Number.isSafeInteger(delay) && delay >= 0) own ??= report;
+      if (result !== 'extend' && delay >= 0 && delay <= RETRY_DELAY_MS_MAX) own ??= report;
       const isValid = await settleJob(this.#channel, this.#queue, report);
       isSettled ||= result !== 'extend';
       return isValid;

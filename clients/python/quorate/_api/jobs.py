@@ -9,7 +9,7 @@ from .base import Base
 
 BATCH_JOBS_MAX = 256
 ERROR_LETTERS_MAX = 256
-DELAY_MS_MAX = 2**53
+DELAY_MS_MAX = 30 * 24 * 3_600_000
 
 
 class JobFields:
@@ -66,7 +66,7 @@ class Job(JobFields):
     async def _settle(self, result: str, error: object = None, delay: float | None = None) -> bool:
         report = self._report(result, error, delay)
         # An invalid report would make the node refuse the worker's whole command.
-        if result != "extend" and 0 <= report.get("delay_ms", 0) < DELAY_MS_MAX:
+        if result != "extend" and 0 <= report.get("delay_ms", 0) <= DELAY_MS_MAX:
             self._own_report = self._own_report or report
         answer = await self._client._write({"take_jobs": {"queue": self._queue, "settle": [report]}})
         self._is_settled |= result != "extend"

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::FINISH_TIME;
 use super::exchange::Exchanged;
 use crate::{Client, Job, JobResult, RequestError, SessionEnded, Settlement};
-use quorate_model::work_queue::{BATCH_JOBS_MAX, ERROR_BYTES_MAX};
+use quorate_model::work_queue::{BATCH_JOBS_MAX, DELAY_MS_MAX, ERROR_BYTES_MAX};
 use quorate_runtime::clock::milliseconds;
 
 struct Lease {
@@ -178,7 +178,11 @@ impl<'a> Worker<'a> {
             error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
         }
         self.free += 1;
-        self.results.extend(self.running.remove(&number).map(|lease| (lease, result)));
+        let Some(lease) = self.running.remove(&number) else { return };
+        // An invalid report would make the node refuse the worker's whole command.
+        result.delay_ms = result.delay_ms.map(|it| it.min(DELAY_MS_MAX));
+        result.receipt.clone_from(&lease.receipt);
+        self.results.push_back((lease, result));
     }
 
     /// Returns the jobs to begin, each with its number for [`finish`](Self::finish).

@@ -17,6 +17,7 @@ import quorate.protocol.Settings;
 /** A leased job of a work queue. The result of each report is false if the receipt is no longer valid. */
 public final class Job {
     private static final int ERROR_LETTERS_MAX = 256;
+    private static final long DELAY_MS_MAX = Duration.ofDays(30).toMillis();
 
     private final Channel channel;
     private final String queue;
@@ -130,7 +131,7 @@ public final class Job {
         var answered =
                 channel.write(Json.variant("take_jobs", "queue", queue, "settle", List.of(report)), channel.timeout);
         // An invalid report would make the node refuse the worker's whole command.
-        if (!result.equals("extend") && (delayMs == null || delayMs >= 0)) {
+        if (!result.equals("extend") && (delayMs == null || delayMs >= 0 && delayMs <= DELAY_MS_MAX)) {
             ownReport.compareAndSet(null, report);
             answered.thenRun(() -> isSettled = true);
         }
