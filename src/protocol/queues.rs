@@ -138,7 +138,7 @@ impl FromStr for JobState {
 
 /// Which jobs of a queue to list. A job must meet all conditions that are present.
 ///
-/// This is a read of its own, because an older node would skip new fields of [`JobsRead`] and answer with dead jobs.
+/// This is a separate read, because an older node would skip new fields of [`JobsRead`] and answer with dead jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]

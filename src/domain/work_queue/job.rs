@@ -19,7 +19,7 @@ pub(crate) const JOB_BYTES: u64 = 800;
 
 /// The error that marks a job as a suspect. It is part of the state, so a change needs a feature level.
 pub(super) const SUSPECT_ERROR: &str = "the lease expired, so this job may have crashed or blocked its worker. \
-    Until a worker reports its result, the job is a suspect. The queue runs its suspects one at a time, each in a batch of its own, \
+    Until a worker reports its result, the job is a suspect. The queue runs its suspects one at a time, and gives each a separate batch, \
     so that a job that crashes workers does not use up the attempts of the others";
 // A worker's error is cut to a shorter length at every feature level, so no worker can set the mark.
 const _: () = assert!(SUSPECT_ERROR.len() > ERROR_BYTES_MAX);

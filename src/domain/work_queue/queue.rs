@@ -115,6 +115,12 @@ impl Queue {
         if self.is_paused { 0 } else { self.indexes.ready.len() as u64 }
     }
 
+    /// The ready jobs from a turn on, with their turns.
+    pub fn ready_from(&self, turn: u64) -> impl Iterator<Item = (u64, &Job)> {
+        let ready = self.indexes.ready.range((turn, Position::START)..);
+        ready.filter_map(|it| Some((it.0, self.job(it.1)?)))
+    }
+
     /// The turn of the ready job with this number, counted from 0. The search takes `nth` steps.
     #[must_use]
     pub fn turn_of_ready(&self, nth: usize) -> Option<u64> {

@@ -92,10 +92,13 @@ impl Endpoint {
         let fault = match response.status() {
             status if status.is_success() => return Ok(()),
             StatusCode::GONE => Fault::Gone,
-            _ => {
+            status => {
                 let asked = response.headers().get(RETRY_AFTER);
+                let asked = asked.and_then(|it| retry_after(it.to_str().ok()?, now_s));
+                // This status asks for a later request even without the header.
+                let is_limited = status == StatusCode::TOO_MANY_REQUESTS;
                 Fault::Failed {
-                    retry_after: asked.and_then(|it| retry_after(it.to_str().ok()?, now_s)),
+                    retry_after: asked.or_else(|| is_limited.then_some(Duration::ZERO)),
                 }
             }
         };

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use quorate_domain::id::Position;
 use quorate_runtime::entropy::HashMap;
 
-/// The receiver counts as down when nothing but failures has followed each other for this long. Until then the worker continues at
+/// The worker pauses when nothing but failures has followed each other for this long. Until then it continues at
 /// full speed, so that it gets past a run of bad jobs.
 const DOUBT_TIME: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -30,8 +30,13 @@ const REMEMBERED_MAX: usize = 16_384;
 pub(super) struct Failure {
     pub(super) job: Position,
     pub(super) attempt: u32,
-    /// What [`Evidence::accepted`] returned when the request began.
-    pub(super) accepted_before: u64,
+    /// What [`Evidence::accepted`] returned when the request began. `None` if the receiver counted as down, because the
+    /// request may have failed before the recovery.
+    pub(super) accepted_before: Option<u64>,
+    /// No request for the job has failed before.
+    pub(super) is_first: bool,
+    /// The jobs of the queue that all nodes have finished.
+    pub(super) done: u64,
     /// False if the receiver cannot have seen the job.
     pub(super) was_sent: bool,
     pub(super) retry_after: Option<Duration>,
@@ -50,9 +55,11 @@ pub(super) struct Verdict {
 #[derive(Debug, Clone, Copy)]
 struct Streak {
     began: Instant,
-    /// Zero until the receiver counts as down.
+    /// Zero for the first [`DOUBT_TIME`].
     pause: Duration,
     paused_until: Instant,
+    /// The jobs that all nodes had finished at the last failure.
+    done: u64,
     /// The attempts that were used without evidence.
     unproven: u32,
     /// The queue's only job and its attempt, and when this node first saw that attempt fail.
@@ -74,8 +81,14 @@ impl Evidence {
         self.accepted
     }
 
+    /// Whether the last answer was a failure that nothing explains.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.streak.is_some()
+    }
+
+    /// Whether jobs keep failing that have failed before.
     pub(super) fn is_down(&self) -> bool {
-        self.streak.is_some_and(|it| !it.pause.is_zero())
+        self.streak.is_some_and(|it| it.pause > PAUSE_MIN)
     }
 
     /// The time before which no request begins.
@@ -94,18 +107,20 @@ impl Evidence {
     }
 
     pub(super) fn judge(&mut self, failure: Failure, now: Instant) -> Verdict {
-        let Failure { job, attempt, accepted_before, was_sent, retry_after, is_alone } = failure;
+        let Failure { job, attempt, accepted_before, was_sent, retry_after, done, .. } = failure;
         if self.failed.len() >= REMEMBERED_MAX {
             self.failed.clear();
         }
         let at_last_failure = self.failed.insert(job, self.accepted);
         // A receiver that limits its rate accepts some jobs and postpones the others, which are not at fault.
-        if let Some(asked) = retry_after.filter(|_| self.accepted > accepted_before) {
+        let has_accepted_since = |count: Option<u64>| count.is_some_and(|it| self.accepted > it);
+        if let Some(asked) = retry_after.filter(|_| has_accepted_since(accepted_before)) {
             return Verdict { uses_attempt: false, delay: asked.max(DOUBT_TIME) };
         }
         // In a quiet queue, no other request runs beside this one. A job that fails before and after another one is accepted is bad.
         let may_be_bad = was_sent && retry_after.is_none();
-        if may_be_bad && self.accepted > at_last_failure.unwrap_or(accepted_before) {
+        if may_be_bad && has_accepted_since(accepted_before.map(|it| at_last_failure.unwrap_or(it)))
+        {
             return Verdict { uses_attempt: true, delay: jittered(backoff(attempt)) };
         }
         let asked = retry_after.unwrap_or_default();
@@ -113,24 +128,37 @@ impl Evidence {
             began: now,
             pause: Duration::ZERO,
             paused_until: now,
+            done,
             unproven: 0,
             lone: None,
         };
         let streak = self.streak.get_or_insert(first);
         let length = now - streak.began;
-        let is_down = length >= DOUBT_TIME || !was_sent || retry_after.is_some();
-        if is_down && now >= streak.paused_until {
-            streak.pause = (2 * streak.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        let others_deliver = std::mem::replace(&mut streak.done, done) < done;
+        let delay = match others_deliver {
+            true => asked,
+            false => (length / 2).clamp(DOUBT_TIME, RELEASE_MAX).max(asked),
+        };
+        let must_pause = length >= DOUBT_TIME || !may_be_bad;
+        if failure.is_alone && delay < PAUSE_MAX {
+            // The fault may be this node's secret or route, so another node gets the job next.
+            streak.pause = PAUSE_MAX;
+        } else if must_pause && now >= streak.paused_until {
+            // A good job may be among those that were never tried.
+            let most = if failure.is_first && may_be_bad { PAUSE_MIN } else { PAUSE_MAX };
+            streak.pause = (2 * streak.pause).clamp(PAUSE_MIN, most);
         }
-        streak.paused_until = streak.paused_until.max(now + streak.pause.max(asked));
+        // The receiver may mean only this job, so other jobs are tried long before the time that it asks for.
+        streak.paused_until = streak.paused_until.max(now + streak.pause.max(asked.min(PAUSE_MAX)));
         // No evidence can come for the only job, so it uses its attempts at the pace of a bad job. The count continues with the
         // next job of an ordered path, so that an outage does not kill one after the other.
         let seen = streak.lone.filter(|(seen, _)| *seen == (job, attempt));
-        streak.lone = (is_alone && may_be_bad).then_some(seen.unwrap_or(((job, attempt), now)));
+        streak.lone =
+            (failure.is_alone && may_be_bad).then_some(seen.unwrap_or(((job, attempt), now)));
         let wait = backoff(attempt.saturating_sub(1).max(streak.unproven));
         let uses_attempt = streak.lone.is_some_and(|(_, since)| now - since >= wait);
         streak.unproven += u32::from(uses_attempt);
-        Verdict { uses_attempt, delay: (length / 2).clamp(DOUBT_TIME, RELEASE_MAX).max(asked) }
+        Verdict { uses_attempt, delay }
     }
 }
 
@@ -155,10 +183,12 @@ mod tests {
         Failure {
             job: Position::end_of_entry(job),
             attempt,
-            accepted_before: evidence.accepted(),
+            accepted_before: Some(evidence.accepted()),
             was_sent: true,
             retry_after: None,
             is_alone: false,
+            is_first: false,
+            done: 0,
         }
     }
 
@@ -232,7 +262,31 @@ mod tests {
         assert_eq!((evidence.judge(beside_another, now), evidence.paused_until()), (verdict, None));
         evidence.accept(Position::end_of_entry(3));
         assert_eq!(evidence.judge(postponed(&evidence), now), verdict);
-        assert_eq!(evidence.paused_until(), Some(now + HOUR));
+        assert_eq!(evidence.paused_until(), Some(now + PAUSE_MAX));
+    }
+
+    #[test]
+    fn a_node_that_alone_cannot_deliver_leaves_the_jobs_to_the_others() {
+        let (mut evidence, now) =
+            (Evidence::default(), quorate_runtime::clock::Clock::system().now());
+        for done in 0..100 {
+            let now = now + HOUR * done as u32;
+            let verdict = evidence
+                .judge(Failure { is_alone: true, done, ..failure(done, 1, &evidence) }, now);
+            assert!(!verdict.uses_attempt && (done == 0 || verdict.delay.is_zero()));
+            assert!(evidence.paused_until() > Some(now + verdict.delay));
+        }
+    }
+
+    #[test]
+    fn jobs_that_were_never_tried_follow_each_other_quickly() {
+        let (mut evidence, now) =
+            (Evidence::default(), quorate_runtime::clock::Clock::system().now());
+        for job in 0..100 {
+            let now = now + PAUSE_MIN * job as u32;
+            evidence.judge(Failure { is_first: true, ..failure(job, 1, &evidence) }, now);
+            assert!(!evidence.is_down() && evidence.paused_until() <= Some(now + PAUSE_MIN));
+        }
     }
 
     #[test]
@@ -242,6 +296,7 @@ mod tests {
         assert!(!evidence.judge(failure(1, 1, &evidence), now).uses_attempt);
         assert!(!evidence.is_down());
         assert!(!evidence.judge(failure(1, 1, &evidence), now + DOUBT_TIME).uses_attempt);
+        assert!(!evidence.judge(failure(1, 1, &evidence), now + 2 * DOUBT_TIME).uses_attempt);
         assert!(evidence.is_down());
         evidence.accept(Position::end_of_entry(2));
         assert!(evidence.judge(failure(1, 1, &evidence), now + HOUR).uses_attempt);

@@ -12,6 +12,9 @@ pub(super) const PROBES_MAX: usize = 4;
 /// A rise of the latency that is no sign of load.
 const NOISE: Duration = Duration::from_millis(10);
 
+/// A request that takes this long, and much longer than the others, hangs.
+pub(super) const HANG_MIN: Duration = Duration::from_secs(1);
+
 /// When a request began, and its number.
 pub(super) type Ticket = (Instant, u64);
 
@@ -25,7 +28,7 @@ pub(super) struct Window {
     sockets: usize,
     /// The smoothed time of accepted requests, and its value without load.
     latency: Option<(Duration, Duration)>,
-    /// Requests that began earlier have been overtaken. They take no place in the window, so jobs that hang do not delay the others.
+    /// Requests that began earlier hang, or have been overtaken. They take no place in the window, so jobs that hang do not delay the others.
     overtaken: Instant,
 }
 
@@ -53,6 +56,12 @@ impl Window {
     pub(super) fn borrow_sockets(&mut self, lend: impl FnOnce(usize) -> usize) {
         let wanted = (2 * self.running.len()).clamp(WINDOW_MIN, IN_FLIGHT_MAX);
         self.sockets = WINDOW_MIN + lend(wanted - WINDOW_MIN);
+    }
+
+    /// Frees the places of the requests that hang, even if nothing has overtaken them.
+    pub(super) fn pass(&mut self, now: Instant) {
+        let hang = self.latency.map_or(HANG_MIN, |(latency, _)| HANG_MIN.max(4 * latency));
+        self.overtaken = self.overtaken.max(now.checked_sub(hang).unwrap_or(self.overtaken));
     }
 
     /// The number of requests that may begin.
@@ -87,8 +96,9 @@ impl Window {
         let unloaded = if self.size == WINDOW_MIN { latency } else { unloaded.min(latency) };
         self.latency = Some((latency, unloaded));
         let grows = has_backlog && latency <= unloaded * 3 / 2 + NOISE;
-        self.size =
-            if grows { self.size + 1 } else { self.size - 1 }.clamp(WINDOW_MIN, IN_FLIGHT_MAX);
+        // The latency shows an overload late, so the window grows only with every second request.
+        let size = if grows { self.size + (ticket.1 % 2) as usize } else { self.size - 1 };
+        self.size = size.clamp(WINDOW_MIN, IN_FLIGHT_MAX);
         self.overtaken = self.overtaken.max(ticket.0.checked_sub(latency).unwrap_or(ticket.0));
         self.running.remove(&ticket)
     }
@@ -98,13 +108,13 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// Works off an endless backlog for two seconds. `latency` gets the number of a request and the number of running ones.
+    /// Works off an endless backlog for four seconds. `latency` gets the number of a request and the number of running ones.
     /// Returns the accepted requests, and the most that ran at a time.
     fn run(latency: fn(u64, usize) -> u64) -> (usize, usize) {
         let began = quorate_runtime::clock::Clock::system().now();
         let (mut window, mut answers) = (Window::new(began), BTreeMap::new());
         let (mut now, mut accepted, mut most) = (began, 0, 0);
-        while now - began < Duration::from_secs(2) {
+        while now - began < Duration::from_secs(4) {
             while window.room(false) > 0 {
                 let ticket = window.begin(String::new(), now);
                 let took = Duration::from_millis(latency(ticket.1, answers.len() + 1));
@@ -136,9 +146,23 @@ mod tests {
     }
 
     #[test]
+    fn a_window_full_of_hanging_requests_opens_again() {
+        let now = quorate_runtime::clock::Clock::system().now();
+        let mut window = Window::new(now);
+        while window.room(false) > 0 {
+            window.begin(String::new(), now);
+        }
+        window.borrow_sockets(|wanted| wanted);
+        window.pass(now + HANG_MIN);
+        assert_eq!(window.room(false), 0);
+        window.pass(now + 2 * HANG_MIN);
+        assert_eq!(window.room(false), WINDOW_MIN);
+    }
+
+    #[test]
     fn it_stays_small_for_a_receiver_that_serves_one_request_at_a_time() {
         let (_, most) = run(|_, running| 2 * running as u64);
-        assert!(most < 4 * WINDOW_MIN, "{most}");
+        assert!(most < IN_FLIGHT_MAX / 8, "{most}");
     }
 
     #[test]

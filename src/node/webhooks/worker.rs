@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::endpoint::{Endpoint, Fault};
 use super::evidence::{Evidence, Failure, Verdict};
-use super::window::{PROBES_MAX, Ticket, Window};
+use super::window::{HANG_MIN, Ticket, Window};
 use quorate_domain::command::{Command, ManageQueue, TakeJobs};
 use quorate_domain::id::Position;
 use quorate_domain::limits::ClientClass;
@@ -27,6 +27,8 @@ use quorate_runtime::telemetry::event;
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause after a command that the cluster has not applied.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+/// The ready jobs that one search for an untried job examines.
+const SEARCHED_MAX: usize = 2_048;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A request that has ended.
@@ -34,7 +36,8 @@ struct Answered {
     ticket: Ticket,
     job: Position,
     attempt: u32,
-    accepted_before: u64,
+    accepted_before: Option<u64>,
+    is_first: bool,
     /// The time in which the receiver has accepted the job.
     result: Result<Duration, (Fault, String)>,
 }
@@ -47,6 +50,8 @@ struct Worker {
     settle: Vec<Settlement>,
     /// The last command left jobs in the queue.
     has_backlog: bool,
+    /// The turn at which the search for untried jobs continues.
+    searched_turn: u64,
     /// No command is proposed before this time.
     retry_at: Instant,
     extend_at: Instant,
@@ -68,6 +73,7 @@ pub(super) async fn run(
         evidence: Evidence::default(),
         settle: Vec::new(),
         has_backlog: false,
+        searched_turn: 0,
         retry_at: now,
         extend_at: now,
         log_at: now,
@@ -79,6 +85,7 @@ pub(super) async fn run(
         if !is_open && worker.settle.is_empty() && worker.evidence.is_down() {
             return;
         }
+        worker.window.pass(worker.context.clock.now());
         worker.window.borrow_sockets(|wanted| loan.resize(wanted));
         tokio::select! {
             biased;
@@ -93,9 +100,8 @@ pub(super) async fn run(
             () = tokio::time::sleep_until(worker.extend_at), if !worker.window.is_empty() => worker.extend(),
             Some(answered) = requests.next() => worker.conclude(answered).await,
             () = tokio::time::sleep_until(worker.retry_at), if !worker.settle.is_empty() => {}
-            is_resumed = worker.await_jobs(), if endpoint.is_some() && worker.room() > 0 => if is_resumed {
-                worker.evidence.end_pause();
-            },
+            () = worker.await_jobs(), if endpoint.is_some() && worker.room() > 0 => {}
+            () = tokio::time::sleep(HANG_MIN / 4), if worker.room() == 0 => continue,
         }
         while let Some(Some(answered)) = requests.next().now_or_never() {
             worker.conclude(answered).await;
@@ -123,26 +129,10 @@ impl Worker {
         self.context.replication.shared_view().queues().get(&self.queue).map(read)
     }
 
-    /// Waits until jobs should be taken. True: an operator has paused and resumed the queue, which ends the worker's own pause.
-    async fn await_jobs(&self) -> bool {
-        let resumed = async {
-            let mut applied = self.context.replication.journal().applied();
-            for is_paused in [true, false] {
-                while self.read(Queue::is_paused) != Some(is_paused) {
-                    applied.changed().await.ok()?;
-                }
-            }
-            Some(())
-        };
+    async fn await_jobs(&self) {
         let until = self.evidence.paused_until().map_or(self.retry_at, |it| it.max(self.retry_at));
-        if until > self.context.clock.now() {
-            tokio::select! {
-                () = tokio::time::sleep_until(until) => {}
-                Some(()) = resumed => return true,
-            }
-        }
+        tokio::time::sleep_until(until).await;
         await_jobs(&self.context, &self.queue, self.room()).await;
-        false
     }
 
     fn extend(&mut self) {
@@ -157,17 +147,22 @@ impl Worker {
         self.context.clock.now() + Duration::from_millis(lease_ms / 3).max(FAILURE_PAUSE)
     }
 
-    /// The turn at which a take begins. A probe takes the newest jobs or random ones, because the oldest may all be bad.
-    fn first_turn(&self) -> Option<u64> {
-        let level = self.context.replication.shared_view().configuration().feature_level();
-        if !self.evidence.is_down() || level < FeatureLevel::SAFE_DEFAULTS {
+    /// The turn at which a take begins. The oldest jobs may all be bad, so a worker in doubt takes untried jobs, or else random ones.
+    fn first_turn(&mut self) -> Option<u64> {
+        let view = self.context.replication.shared_view();
+        let level = view.configuration().feature_level();
+        if !self.evidence.is_in_doubt() || level < FeatureLevel::SAFE_DEFAULTS {
             return None;
         }
-        let drawn = quorate_runtime::entropy::number().ok()? as usize;
-        self.read(|queue| {
-            let last = (queue.ready() as usize).checked_sub(PROBES_MAX)?;
-            queue.turn_of_ready((drawn % (2 * last + 1)).min(last))
-        })?
+        let queue = view.queues().get(&self.queue)?;
+        let mut ready = queue.ready_from(std::mem::take(&mut self.searched_turn));
+        let untried = ready.by_ref().take(SEARCHED_MAX).find(|(_, job)| job.error.is_none());
+        if let Some((turn, _)) = untried.or_else(|| ready.next()) {
+            self.searched_turn = turn;
+            return Some(turn);
+        }
+        let drawn = quorate_runtime::entropy::number().ok().filter(|_| self.evidence.is_down())?;
+        queue.turn_of_ready(drawn.checked_rem(queue.ready())? as usize)
     }
 
     /// Reports a batch of results, and leases up to `max` jobs. `None`: the cluster has not applied the command.
@@ -175,13 +170,14 @@ impl Worker {
         if max == 0 && self.settle.is_empty() {
             return Some(Vec::new());
         }
+        let from_turn = if max > 0 { self.first_turn().unwrap_or(0) } else { 0 };
         let replication = &self.context.replication;
         let count = self.settle.len().min(BATCH_JOBS_MAX);
         let command = Command::TakeJobs(TakeJobs {
             queue: self.queue.clone(),
             settle: self.settle.iter().take(count).cloned().collect(),
             max,
-            from_turn: self.first_turn().unwrap_or(0),
+            from_turn,
         });
         let lease = replication.propose(&command, PATIENCE).await.ok().map(|(_, index)| index);
         if lease.is_some() {
@@ -211,8 +207,8 @@ impl Worker {
             self.extend_at = extend_at;
         }
         let ticket = self.window.begin(std::mem::take(&mut job.receipt), self.context.clock.now());
-        let (position, attempt, accepted_before) =
-            (job.position, job.attempt, self.evidence.accepted());
+        let (position, attempt, is_first) = (job.position, job.attempt, job.error.is_none());
+        let accepted_before = (!self.evidence.is_down()).then(|| self.evidence.accepted());
         let context = Arc::clone(&self.context);
         let queue = self.queue.clone();
         let (sender, posted) = oneshot::channel();
@@ -244,12 +240,12 @@ impl Worker {
             drop(task);
             let result =
                 posted.unwrap_or_else(|_| Err((Fault::NotSent, "the node stopped".to_owned())));
-            Answered { ticket, job: position, attempt, accepted_before, result }
+            Answered { ticket, job: position, attempt, accepted_before, is_first, result }
         })
     }
 
     async fn conclude(&mut self, answered: Answered) {
-        let Answered { ticket, job, attempt, accepted_before, result } = answered;
+        let Answered { ticket, job, attempt, accepted_before, is_first, result } = answered;
         let (fault, error) = match result {
             Ok(took) => {
                 self.evidence.accept(job);
@@ -291,7 +287,17 @@ impl Worker {
             !queue.is_paused() && queue.ready() + counts.leased + counts.retrying <= 1
         });
         let is_alone = is_alone == Some(true);
-        let failure = Failure { job, attempt, accepted_before, was_sent, retry_after, is_alone };
+        let done = self.read(|queue| queue.totals().done).unwrap_or_default();
+        let failure = Failure {
+            job,
+            attempt,
+            accepted_before,
+            is_first,
+            done,
+            was_sent,
+            retry_after,
+            is_alone,
+        };
         let Verdict { uses_attempt, delay } = self.evidence.judge(failure, now);
         let result = if uses_attempt { JobResult::Retry } else { JobResult::Release };
         self.settle

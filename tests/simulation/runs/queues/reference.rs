@@ -10,6 +10,7 @@ use quorate::domain::command::step::Step;
 use quorate::domain::effect::Effect;
 use quorate::domain::id::{Index, Position};
 use quorate::domain::machine::Machine;
+use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::outcome::{Outcome, Rejection};
 use quorate::domain::work_queue::{JobResult, JobState, Receipt, Settlement};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -29,6 +30,11 @@ pub(super) const REPEATED: &str = "take or transaction repeated in the log";
 
 const FIRST_BACKOFF_MS: u64 = 1_000;
 const JITTER_SEED: u64 = 91;
+
+/// Whether the cluster has jitter and suspects. Some runs begin at the level of the last release.
+fn isolates(after: &Machine) -> bool {
+    after.configuration().feature_level() >= FeatureLevel::SAFE_DEFAULTS
+}
 
 /// A job that is not finished.
 #[derive(Debug)]
@@ -245,7 +251,7 @@ impl Reference<'_> {
                 job.until_ms = after.log_time_ms() + LEASE_MS;
                 return Ok(true);
             }
-            JobResult::Retry => job.fail(self.terms, report.delay_ms, after.log_time_ms()),
+            JobResult::Retry => job.fail(self.terms, report.delay_ms, after),
             JobResult::Reject => job.die(after.log_time_ms()),
             JobResult::Release => {
                 job.state = if job.is_suspect { JobState::Backoff } else { JobState::Waiting };
@@ -274,8 +280,9 @@ impl Reference<'_> {
             match job.state {
                 JobState::Leased if is_over => {
                     count(self.exercised, EXPIRED, true);
-                    job.fail(self.terms, None, after.log_time_ms());
-                    job.is_suspect = job.state != JobState::Dead
+                    job.fail(self.terms, None, after);
+                    job.is_suspect = isolates(after)
+                        && job.state != JobState::Dead
                         && (job.attempts >= 2 || job.attempts + 1 == self.terms.attempts);
                 }
                 JobState::Backoff if is_over && !job.is_suspect => job.state = JobState::Waiting,
@@ -335,7 +342,8 @@ impl Reference<'_> {
 }
 
 impl Job<'_> {
-    fn fail(&mut self, terms: Terms, delay_ms: Option<u64>, now_ms: u64) {
+    fn fail(&mut self, terms: Terms, delay_ms: Option<u64>, after: &Machine) {
+        let now_ms = after.log_time_ms();
         if self.attempts >= terms.attempts {
             return self.die(now_ms);
         }
@@ -343,7 +351,8 @@ impl Job<'_> {
         let words: [u64; 3] =
             [self.position.index.0, self.position.ordinal.into(), self.attempts.into()];
         let digest = xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), JITTER_SEED);
-        self.until_ms = now_ms + delay_ms.unwrap_or(full_ms - digest % (full_ms / 4 + 1));
+        let jitter_ms = if isolates(after) { digest % (full_ms / 4 + 1) } else { 0 };
+        self.until_ms = now_ms + delay_ms.unwrap_or(full_ms - jitter_ms);
         self.is_suspect = false;
         self.state = if delay_ms == Some(0) { JobState::Waiting } else { JobState::Backoff };
     }
