@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-const leaseTime, firstBackoff, delayTime, attempts = 2 * time.Second, time.Second, 4 * time.Second, 5
+// Jitter shortens the first backoff of one second by up to a quarter.
+const leaseTime, firstBackoff, delayTime, attempts = 2 * time.Second, 750 * time.Millisecond, 4 * time.Second, 5
 
 // The nodes know their common time only to a round trip, which can take this long on a busy machine.
 const timePrecision = time.Second
