@@ -58,6 +58,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -255,19 +256,26 @@ impl Gateway {
     }
 
     /// Asks every client to use another node, and serves them until they do, for at most `patience`, and longer if there are
-    /// many. Does nothing where no other node could serve them.
+    /// many. Asks nobody where no other node could serve them. MQTT workers first finish their jobs.
     pub async fn hand_over(&self, patience: Duration) {
-        let has_others = self.context.nodes.borrow().len() > 1;
-        if has_others && self.context.replication.reaches_quorum() {
+        if !self.context.replication.reaches_quorum() {
+            return;
+        }
+        let front = self.context.stream_front.get();
+        let moving = async {
+            if self.context.nodes.borrow().len() <= 1 {
+                return;
+            }
             self.stop_listening();
-            if let Some(front) = self.context.stream_front.get() {
+            if let Some(front) = front {
                 front.before_hand_over().await;
             }
             let count = u32::try_from(self.sessions()).unwrap_or(u32::MAX);
             let patience = HAND_OVER_TIME.saturating_mul(count).clamp(patience, HAND_OVER_MAX);
             let leaving = self.context.registry.leave(patience / 2);
             let _left = tokio::time::timeout(patience, leaving).await;
-        }
+        };
+        tokio::join!(moving, OptionFuture::from(front.map(|it| it.finish_jobs())));
     }
 
     /// Answers the commands in flight that can be answered, asks every client to use another node and waits

@@ -69,6 +69,9 @@ pub trait StreamFront: Debug + Send + Sync {
         after: Position,
     ) -> QueueLength;
 
+    /// Gives out no more jobs, and completes when the front's workers have finished theirs or have had their time.
+    fn finish_jobs(&self) -> BoxFuture<'_, ()>;
+
     /// Completes when the front is ready to send its clients to other nodes.
     fn before_hand_over(&self) -> BoxFuture<'_, ()>;
 }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::connection::arrivals::Arrivals;
 use super::connection::flapping::Flapping;
 use super::connection::grouping::Grouping;
+use super::connection::running_jobs::RunningJobs;
 use super::handshake::PACKET_BYTES_MAX;
 use super::outgoing::advances::Advances;
 use super::outgoing::{RETAINED_PER_TURN, queue};
@@ -40,6 +41,7 @@ pub struct MqttFront {
     pub(super) grouping: Grouping,
     pub(super) arrivals: Arc<Arrivals>,
     pub(super) advances: Arc<Advances>,
+    pub(super) running_jobs: RunningJobs,
     /// Messages by principal, if `mqtt.publish_rate_max` is set.
     pub(super) publish_rates: PublishRates,
     pub(super) publish_rate_max: Option<u32>,
@@ -64,6 +66,7 @@ impl MqttFront {
             grouping: Grouping::default(),
             arrivals: Arc::default(),
             advances: Advances::start(context),
+            running_jobs: RunningJobs::default(),
             publish_rates: PublishRates::default(),
             publish_rate_max: settings.publish_rate_max,
             retained_turns: limiters(settings.retained_rate_max.div_ceil(RETAINED_PER_TURN)),
@@ -117,6 +120,10 @@ impl StreamFront for MqttFront {
         after: Position,
     ) -> QueueLength {
         queue::length(context, view, session, after)
+    }
+
+    fn finish_jobs(&self) -> BoxFuture<'_, ()> {
+        self.running_jobs.finish().boxed()
     }
 
     fn before_hand_over(&self) -> BoxFuture<'_, ()> {

@@ -1,6 +1,6 @@
 """Checks on real nodes that work queues and webhooks lose nothing, and that a full queue stops no other publisher.
 
-It needs curl, openssl, 8,192 file descriptors and 440 ports. The packages paho-mqtt, standardwebhooks and websockets
+It needs curl, openssl, 8,192 file descriptors and 680 ports. The packages paho-mqtt, standardwebhooks and websockets
 must be in $QUORATE_MODULES/python, by default in target/tools/python. Use a release build with --full.
 """
 

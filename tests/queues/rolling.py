@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 import quorate
 from crowds.nodes import AppCluster
+from paho.mqtt.client import Client, MQTTMessage, MQTTv5
+from paho.mqtt.enums import CallbackAPIVersion
 
 from queues.operating import Checks, Queue, connect, restart
 from queues.receiver import Receiver, Request
@@ -168,4 +170,43 @@ async def no_job_runs_twice(cluster: AppCluster, is_full: bool) -> None:
     print(f"       rolling: {len(hooks.paths)} jobs of the webhook and {len(tasks.paths)} of the workers ran once")
 
 
-CHECKS: Checks = {"rolling": (no_job_runs_twice, {"cluster_expect": "3"})}
+def paho_worker(cluster: AppCluster, record: Record, node: str) -> None:
+    """Runs one job at a time, until the node ends the connection."""
+
+    def on_message(client: Client, _: object, message: MQTTMessage) -> None:
+        record.add("began", message.topic, node)
+        time.sleep(JOB_S)
+        client.ack(message.mid, message.qos)
+        client.loop_write()
+
+    client = Client(CallbackAPIVersion.VERSION2, protocol=MQTTv5, manual_ack=True, reconnect_on_failure=False)
+    client.username_pw_set("backend", cluster.secret("backend"))
+    client.on_connect = lambda client, *_: client.subscribe("$share/tasks/#", qos=1)
+    client.on_message = on_message
+    client.connect("127.0.0.1", cluster.port("mqtt", node))
+    client.loop_forever()
+
+
+async def mqtt_job_runs_once(cluster: AppCluster, is_full: bool) -> None:
+    """Each node stops while its worker runs one job, and has received another."""
+    record, queue = Record(cluster), Queue(cluster, "tasks")
+    await queue.put()
+    paths = {node: [f"tasks/{node}/{number}" for number in range(2)] for node in cluster.names}
+    for node in cluster.names:
+        async with connect(cluster) as client:
+            for path in paths[node]:
+                await client.publish(path, "value")
+        working = asyncio.create_task(asyncio.to_thread(paho_worker, cluster, record, node))
+        await queue.expect(leased=2)
+        assert await asyncio.to_thread(cluster.stop, node) == {node: 0}, cluster.log_end(node)
+        await working
+        await restart(cluster, node)
+        await queue.expect_all_done(len(record.notes("began")))
+    assert [note.path for note in record.notes("began")] == list(itertools.chain(*paths.values()))
+
+
+CHECKS: Checks = {
+    "rolling": (no_job_runs_twice, {"cluster_expect": "3"}),
+    "mqtt_rolling": (mqtt_job_runs_once, {"cluster_expect": "3"}),
+    "mqtt_restart": (mqtt_job_runs_once, {}),
+}

@@ -8,6 +8,7 @@ pub(crate) mod grouping;
 pub(crate) mod output;
 mod phase;
 mod responses;
+pub(crate) mod running_jobs;
 mod settling;
 mod timers;
 
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::phase::{Input, Phase};
@@ -52,6 +54,9 @@ pub(super) struct Connection {
     /// Another connection may have asked this one to settle.
     is_notified: bool,
     settling: Option<Box<Settling>>,
+    is_asked_to_move: bool,
+    /// Held while the client has jobs, for which a stopping node waits.
+    stopping: Option<watch::Receiver<bool>>,
     /// Messages in flight, as the metrics count them.
     in_flight: usize,
 }
@@ -81,6 +86,8 @@ impl Connection {
             timers,
             is_notified: false,
             settling: None,
+            is_asked_to_move: false,
+            stopping: None,
             in_flight: 0,
         };
         (connection, opened.inbox)
@@ -227,9 +234,7 @@ impl Connection {
         if let Some(pause) = self.record_pause().filter(|it| self.timers.take_record(*it, now)) {
             self.conversation.record_after(pause);
         }
-        if !self.conversation.outgoing.jobs.is_empty() && self.is_open() {
-            self.conversation.exchange_jobs(now);
-        }
+        self.exchange_jobs(now);
         self.count();
         // Answers may have led to further commands.
         while self.may_submit() {

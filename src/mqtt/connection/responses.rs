@@ -5,8 +5,6 @@ use futures::stream::BoxStream;
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::codec::Reason;
-use crate::conversation::Exit;
 use crate::outgoing::Chunks;
 use crate::reasons::Refusal;
 use quorate_gateway::delivery::event_source::{Delivery, EventSource};
@@ -78,13 +76,15 @@ impl Connection {
                 self.conversation.commands.shed(first);
                 self.timers.throttled(code, retry_ms, now);
             }
-            Response::Suspended { code, .. } => {
-                self.timers.stall(code, now);
-                if code == ErrorCode::Draining {
-                    self.leave(Exit::by_node(Reason::SHUTTING_DOWN, code));
-                }
+            Response::Suspended { code: ErrorCode::Draining, .. } => {
+                self.is_asked_to_move = true;
+                self.move_without_jobs(now);
             }
-            Response::Resumed => self.timers.end_stall(),
+            Response::Suspended { code, .. } => self.timers.stall(code, now),
+            Response::Resumed => {
+                self.is_asked_to_move = false;
+                self.timers.end_stall();
+            }
             Response::Events(source) => self.events = Some(records_of(source)),
             // The connection sends no reads, and takes no calls.
             _ => {}

@@ -52,11 +52,14 @@ impl Conversation {
         })))
     }
 
-    /// Reports the client's acknowledgements to its queues, and asks for further jobs.
-    pub(crate) fn exchange_jobs(&mut self, now: Instant) {
-        for take in self.outgoing.job_commands(now) {
+    /// Reports the client's acknowledgements to its queues, and may ask for further jobs. Returns whether it sends a command.
+    pub(crate) fn exchange_jobs(&mut self, takes_jobs: bool, now: Instant) -> bool {
+        let takes = self.outgoing.job_commands(takes_jobs, now);
+        let sends = !takes.is_empty();
+        for take in takes {
             let purpose = Purpose::Jobs(take.queue.clone());
             self.commands.push(Action::of(Command::TakeJobs(take)), purpose);
         }
+        sends
     }
 }

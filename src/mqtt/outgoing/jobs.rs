@@ -121,6 +121,17 @@ impl Jobs {
             .is_some()
     }
 
+    /// Whether the client has a job whose lease is valid, or a result that is not stored yet.
+    pub(super) fn are_running(&self, recipient: &Recipient) -> bool {
+        self.workers.iter().any(|(name, Worker { phase, leased, settle, .. })| {
+            let is_valid = |job: &Leased| {
+                let view = recipient.context.replication.shared_view();
+                view.queues().get(name).is_some_and(|it| leased_job(it, &job.receipt).is_some())
+            };
+            matches!(phase, Phase::Taking(..)) || !settle.is_empty() || leased.iter().any(is_valid)
+        })
+    }
+
     /// Completes when a queue has jobs for the client.
     pub(super) fn poll_woken(&mut self, context: &mut Context<'_>) -> Poll<()> {
         for worker in self.workers.values_mut() {
@@ -140,6 +151,7 @@ impl Jobs {
         &mut self,
         recipient: &Recipient,
         window: &Window,
+        takes_jobs: bool,
         now: Instant,
     ) -> Vec<TakeJobs> {
         self.workers.retain(|_, it| {
@@ -158,6 +170,7 @@ impl Jobs {
             // Other messages can keep the window full all the time.
             let least = usize::from(is_moving && worker.unsent() == 0);
             let room = share.saturating_sub(worker.leased.len()).min(places.max(least));
+            let room = if takes_jobs { room } else { 0 };
             if let Some(command) = worker.command(name, recipient, room as u16, now) {
                 places = places.saturating_sub(command.max.into());
                 commands.push(command);

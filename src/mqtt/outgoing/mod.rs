@@ -267,8 +267,12 @@ impl Outgoing {
         }
     }
 
-    pub(super) fn job_commands(&mut self, now: Instant) -> Vec<TakeJobs> {
-        self.jobs.commands(&self.recipient, &self.sender.window, now)
+    pub(super) fn job_commands(&mut self, takes_jobs: bool, now: Instant) -> Vec<TakeJobs> {
+        self.jobs.commands(&self.recipient, &self.sender.window, takes_jobs, now)
+    }
+
+    pub(super) fn has_running_jobs(&self) -> bool {
+        self.jobs.are_running(&self.recipient)
     }
 
     pub(super) fn jobs_taken(&mut self, queue: &str, index: Index) {
