@@ -17,7 +17,6 @@ impl Machine {
         if context.rules.resources_are_shared_fairly {
             let allowance = self.allowance_for(command, context);
             self.sessions.set_allowance(allowance);
-            self.sessions.remainders_mut().has_reserve = true;
         } else if self.sessions.is_crowded() && context.rules.identities_have_shares {
             let store = self.configuration.security().store();
             self.sessions.set_shares(Some(fixed_shares(store)));
@@ -89,7 +88,7 @@ impl Machine {
 mod tests {
     use std::collections::BTreeMap;
 
-    use crate::apply::fixture::{Fixture, opening};
+    use crate::apply::fixture::{Fixture, ONE, opening, plain, update};
     use crate::command::archive::StoredCommand;
     use crate::command::{ChangeSecurity, Command, DetachSession, OpenSession};
     use crate::id::SessionId;
@@ -98,6 +97,7 @@ mod tests {
     use crate::outcome::{Outcome, Rejection};
     use crate::session::record::Usage;
     use crate::session::table::{Bounds, SessionTable};
+    use crate::topic::specification::TopicType;
 
     const RULES: &str = r#"trust issuer "corp" url "https://a" audience "q" roles ["USER"]
 set "BACKEND" ticket roles ["USER"]
@@ -129,6 +129,17 @@ add principal "shop" hash "$argon2id$x" ["BACKEND"]"#;
         assert_eq!(open(of("corp:bob", 1_001, seen)), OPENED);
         let guest = OpenSession { reconnect_timeout_ms: 0, ..of(principal, 1_002, seen) };
         assert_eq!(open(guest), OPENED);
+    }
+
+    /// An update can end the holder of an abandoned lock, whose remainder must not depend on when the node was started.
+    #[test]
+    fn the_first_update_after_a_snapshot_has_the_reserve_of_remainders() {
+        let mut fixture = Fixture::of_writers();
+        let topic = fixture.add("a", plain(TopicType::String));
+        fixture.machine.sessions.remainders_mut().has_reserve = false;
+        fixture.send(ONE, update(topic, "one"));
+        assert_eq!(fixture.text(topic).as_deref(), Some("one"));
+        assert!(fixture.machine.sessions.remainders_mut().has_reserve);
     }
 
     #[test]

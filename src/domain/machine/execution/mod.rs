@@ -42,6 +42,7 @@ impl Machine {
         let LogClock { log_time_ms, wall_time_ms, .. } = self.clock;
         let rules = self.configuration.rules();
         self.sessions.set_follows_memory(rules.sessions_follow_memory);
+        self.sessions.remainders_mut().has_reserve = rules.resources_are_shared_fairly;
         let work = self.work_within(state_limit);
         let converts = Rules::of(self.level_of_cluster()).fitting_values_are_converted;
         let context = Context {
