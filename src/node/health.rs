@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use quorate_gateway::Gateway;
 use quorate_replication::{DiskTrouble, NodeState, Replication, Waiting};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
@@ -52,11 +53,15 @@ fn not_ready(state: &str, waiting: &Waiting, clock: Clock) -> Verdict {
 pub(super) fn why_clients_are_kept_out(
     identity: Identity,
     endpoint: Arc<OnceLock<Endpoint>>,
+    gateway: Arc<OnceLock<Gateway>>,
     clock: Clock,
 ) -> impl Fn() -> Option<String> + Send + Sync + 'static {
     move || {
         if identity.ends_at_ms().is_some_and(|end| clock.wall_ms() >= end) {
             return Some("the certificate has expired".to_owned());
+        }
+        if gateway.get().is_some_and(|it| it.context().shutdown.is_leaving()) {
+            return Some("the node is handing its clients over".to_owned());
         }
         let fault = endpoint.get()?.receive_fault()?;
         Some(format!("the client port cannot receive packets: {}", fault.error))

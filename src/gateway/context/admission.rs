@@ -116,12 +116,13 @@ impl FileLoan {
         Self { admission: Arc::clone(&context.admission), files: 0 }
     }
 
-    /// Returns how many of the wanted files it has now. An eighth of the clients' files is never lent.
-    pub fn resize(&mut self, wanted: usize) -> usize {
+    /// Returns how many of the wanted files it has now, which include the used ones. It takes none of the last eighth of the
+    /// clients' files.
+    pub fn resize(&mut self, used: usize, wanted: usize) -> usize {
         let mut counts = self.admission.lock();
         let others = counts.all.files - self.files;
         let free = (self.admission.files.open() / 8 * 7).saturating_sub(others);
-        self.files = free.min(wanted as u64);
+        self.files = free.min(wanted as u64).max(used as u64);
         counts.all.files = others + self.files;
         self.files as usize
     }
@@ -129,7 +130,7 @@ impl FileLoan {
 
 impl Drop for FileLoan {
     fn drop(&mut self) {
-        self.resize(0);
+        self.resize(0, 0);
     }
 }
 

@@ -78,6 +78,7 @@ impl Connection {
             }
             Response::Suspended { code: ErrorCode::Draining, .. } => {
                 self.is_asked_to_move = true;
+                self.timers.end_stall();
                 self.move_without_jobs(now);
             }
             Response::Suspended { code, .. } => self.timers.stall(code, now),

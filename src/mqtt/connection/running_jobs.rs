@@ -44,7 +44,7 @@ impl Connection {
             let is_stopping = *self.stopping.get_or_insert_with(|| stopping.subscribe()).borrow();
             let takes_jobs = !is_stopping && !self.is_asked_to_move;
             if self.conversation.exchange_jobs(takes_jobs, now) && is_stopping {
-                progress.notify_one();
+                progress.notify_waiters();
             }
         }
         self.move_without_jobs(now);

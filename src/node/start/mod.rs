@@ -145,9 +145,13 @@ pub(super) async fn build(
     let local = open_local_log(&settings, &disks, &replication, &health, supervisor, clock).await?;
     let backup =
         ContinuousBackup::start(&settings.backup, &settings.dir, &replication, supervisor, clock)?;
-    let endpoint_cell = Arc::new(OnceLock::new());
-    let kept_out =
-        why_clients_are_kept_out(setup.identity.clone(), Arc::clone(&endpoint_cell), clock);
+    let (endpoint_cell, gateway_cell) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
+    let kept_out = why_clients_are_kept_out(
+        setup.identity.clone(),
+        Arc::clone(&endpoint_cell),
+        Arc::clone(&gateway_cell),
+        clock,
+    );
     let mut damage = waiting.damage();
     spawn_health(supervisor, &replication, health.clone(), waiting, kept_out, clock);
     if settings.cluster.on_quorum_loss == OnQuorumLoss::Shutdown {
@@ -190,6 +194,7 @@ pub(super) async fn build(
     };
     let (mqtt, gateway) = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());
+    gateway_cell.get_or_init(|| gateway.clone());
     gateway.show_settings(settings.to_json());
     let webhooks = Webhooks::default();
     if directory.is_some() {

@@ -60,6 +60,8 @@ struct Streak {
     paused_until: Instant,
     /// The jobs that all nodes had finished at the last failure.
     done: u64,
+    /// When that number last grew.
+    quiet_since: Instant,
     /// The attempts that were used without evidence.
     unproven: u32,
     /// The queue's only job and its attempt, and when this node first saw that attempt fail.
@@ -129,6 +131,7 @@ impl Evidence {
             pause: Duration::ZERO,
             paused_until: now,
             done,
+            quiet_since: now,
             unproven: 0,
             lone: None,
         };
@@ -136,16 +139,22 @@ impl Evidence {
         let length = now - streak.began;
         let others_deliver = std::mem::replace(&mut streak.done, done) < done;
         let delay = match others_deliver {
-            true => asked,
-            false => (length / 2).clamp(DOUBT_TIME, RELEASE_MAX).max(asked),
+            true => {
+                streak.quiet_since = now;
+                asked
+            }
+            false => ((now - streak.quiet_since) / 2).clamp(DOUBT_TIME, RELEASE_MAX).max(asked),
         };
         let must_pause = length >= DOUBT_TIME || !may_be_bad;
-        if failure.is_alone && delay < PAUSE_MAX {
+        // A single failure of a receiver that has worked so far must not hold back new jobs.
+        let is_doubted = self.accepted == 0 || length >= DOUBT_TIME;
+        if failure.is_alone && delay < PAUSE_MAX && is_doubted {
             // The fault may be this node's secret or route, so another node gets the job next.
             streak.pause = PAUSE_MAX;
         } else if must_pause && now >= streak.paused_until {
             // A good job may be among those that were never tried.
-            let most = if failure.is_first && may_be_bad { PAUSE_MIN } else { PAUSE_MAX };
+            let may_search = failure.is_first && may_be_bad && !others_deliver;
+            let most = if may_search { PAUSE_MIN } else { PAUSE_MAX };
             streak.pause = (2 * streak.pause).clamp(PAUSE_MIN, most);
         }
         // The receiver may mean only this job, so other jobs are tried long before the time that it asks for.
@@ -276,6 +285,26 @@ mod tests {
             assert!(!verdict.uses_attempt && (done == 0 || verdict.delay.is_zero()));
             assert!(evidence.paused_until() > Some(now + verdict.delay));
         }
+    }
+
+    #[test]
+    fn a_node_that_alone_cannot_deliver_does_not_delay_a_batch_for_long() {
+        let (mut evidence, now) =
+            (Evidence::default(), quorate_runtime::clock::Clock::system().now());
+        for job in 0..1_600 {
+            let done = job / 16;
+            let failure = Failure { is_first: true, done, ..failure(job, 1, &evidence) };
+            assert!(evidence.judge(failure, now + PAUSE_MAX * done as u32).delay <= DOUBT_TIME);
+        }
+    }
+
+    #[test]
+    fn one_failure_in_a_quiet_queue_does_not_hold_back_new_jobs() {
+        let (mut evidence, now) =
+            (Evidence::default(), quorate_runtime::clock::Clock::system().now());
+        evidence.accept(Position::end_of_entry(1));
+        evidence.judge(Failure { is_alone: true, ..failure(2, 1, &evidence) }, now);
+        assert!(evidence.paused_until() <= Some(now));
     }
 
     #[test]

@@ -14,6 +14,8 @@ const NOISE: Duration = Duration::from_millis(10);
 
 /// A request that takes this long, and much longer than the others, hangs.
 pub(super) const HANG_MIN: Duration = Duration::from_secs(1);
+/// The same before the first answer, when the receiver may merely be slow.
+const FIRST_HANG: Duration = Duration::from_secs(5);
 
 /// When a request began, and its number.
 pub(super) type Ticket = (Instant, u64);
@@ -52,15 +54,17 @@ impl Window {
         self.running.values()
     }
 
-    /// Asks `lend` for the sockets beyond those of the smallest window, so that the running requests can double.
-    pub(super) fn borrow_sockets(&mut self, lend: impl FnOnce(usize) -> usize) {
+    /// Asks `lend` for the sockets beyond those of the smallest window, so that the running requests can double. It gets the
+    /// numbers of the used and of the wanted ones.
+    pub(super) fn borrow_sockets(&mut self, lend: impl FnOnce(usize, usize) -> usize) {
         let wanted = (2 * self.running.len()).clamp(WINDOW_MIN, IN_FLIGHT_MAX);
-        self.sockets = WINDOW_MIN + lend(wanted - WINDOW_MIN);
+        self.sockets =
+            WINDOW_MIN + lend(self.running.len().saturating_sub(WINDOW_MIN), wanted - WINDOW_MIN);
     }
 
     /// Frees the places of the requests that hang, even if nothing has overtaken them.
     pub(super) fn pass(&mut self, now: Instant) {
-        let hang = self.latency.map_or(HANG_MIN, |(latency, _)| HANG_MIN.max(4 * latency));
+        let hang = self.latency.map_or(FIRST_HANG, |(latency, _)| HANG_MIN.max(4 * latency));
         self.overtaken = self.overtaken.max(now.checked_sub(hang).unwrap_or(self.overtaken));
     }
 
@@ -119,7 +123,7 @@ mod tests {
                 let ticket = window.begin(String::new(), now);
                 let took = Duration::from_millis(latency(ticket.1, answers.len() + 1));
                 answers.insert((now + took, ticket), took);
-                window.borrow_sockets(|wanted| wanted);
+                window.borrow_sockets(|_, wanted| wanted);
             }
             most = most.max(answers.len());
             let ((ended, ticket), took) = answers.pop_first().unwrap();
@@ -140,7 +144,7 @@ mod tests {
         let mut window = Window { size: IN_FLIGHT_MAX, ..Window::new(now) };
         while window.room(false) > 0 {
             window.begin(String::new(), now);
-            window.borrow_sockets(|wanted| wanted.min(50));
+            window.borrow_sockets(|_, wanted| wanted.min(50));
         }
         assert_eq!(window.receipts().count(), WINDOW_MIN + 50);
     }
@@ -152,10 +156,10 @@ mod tests {
         while window.room(false) > 0 {
             window.begin(String::new(), now);
         }
-        window.borrow_sockets(|wanted| wanted);
-        window.pass(now + HANG_MIN);
+        window.borrow_sockets(|_, wanted| wanted);
+        window.pass(now + FIRST_HANG);
         assert_eq!(window.room(false), 0);
-        window.pass(now + 2 * HANG_MIN);
+        window.pass(now + FIRST_HANG + HANG_MIN);
         assert_eq!(window.room(false), WINDOW_MIN);
     }
 

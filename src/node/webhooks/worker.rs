@@ -8,7 +8,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::endpoint::{Endpoint, Fault};
+use super::endpoint::{Endpoint, Fault, REQUEST_TIMEOUT};
 use super::evidence::{Evidence, Failure, Verdict};
 use super::window::{HANG_MIN, Ticket, Window};
 use quorate_domain::command::{Command, ManageQueue, TakeJobs};
@@ -83,10 +83,10 @@ pub(super) async fn run(
     while is_open || !worker.window.is_empty() || !worker.settle.is_empty() {
         // A receiver that is down would only make the stop wait for timeouts.
         if !is_open && worker.settle.is_empty() && worker.evidence.is_down() {
-            return;
+            return worker.release_running().await;
         }
         worker.window.pass(worker.context.clock.now());
-        worker.window.borrow_sockets(|wanted| loan.resize(wanted));
+        worker.window.borrow_sockets(|used, wanted| loan.resize(used, wanted));
         tokio::select! {
             biased;
             changed = endpoints.changed(), if is_open => {
@@ -141,6 +141,14 @@ impl Worker {
         self.settle.retain(|it| it.result != JobResult::Extend);
         self.settle.extend(self.window.receipts().map(extension));
         self.extend_at = self.extension_time(lease_ms);
+    }
+
+    /// Returns the jobs of the running requests without using an attempt. They wait until these requests must have ended.
+    async fn release_running(&mut self) {
+        let delay_ms = milliseconds(REQUEST_TIMEOUT);
+        let release = |receipt| Settlement::new(receipt, JobResult::Release).after_ms(delay_ms);
+        self.settle.extend(self.window.receipts().map(release));
+        while !self.settle.is_empty() && self.exchange(0).await.is_some() {}
     }
 
     fn extension_time(&self, lease_ms: u64) -> Instant {

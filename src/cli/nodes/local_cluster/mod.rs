@@ -30,8 +30,8 @@ use quorate_runtime::clock::Clock;
 use quorate_runtime::config::settings::StoreUrl;
 use quorate_runtime::supervisor::ExitCode;
 
-/// How long a stopping node may take before it is killed. It first finishes the requests of its webhooks.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a stopping node may take before it is killed. It first lets running jobs finish.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long ports may still be held by nodes whose parent was killed.
 const PORT_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a page may take, and the longest that is read.

@@ -22,8 +22,8 @@ use quorate_runtime::supervisor::ExitCode;
 
 use quorate_cli::nodes::local_cluster::page_of;
 
-/// How long a node may take to say that it is drained.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node may take to say that it is drained. It first lets running jobs finish.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, clap::Args)]
