@@ -404,7 +404,7 @@ events! {
     CLIENT_REFUSED = "Q-402";
     /// A client is reading more slowly than its topics change, so it may skip values.
     #[remedy = "If it happens often, check the client and its network, or [send it less \
-        data](docs/guides/slow-clients.md)."]
+        data](docs/guides/failover.md#slow-clients)."]
     SESSION_BEHIND = "Q-403";
     /// A slow client has caught up.
     #[remedy = "Nothing."]

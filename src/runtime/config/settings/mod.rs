@@ -364,7 +364,7 @@ settings! { written;
         #[see = "docs/secure/limit-users.md#publish-rate"]
         publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
         /// How many events can be queued for a session before it counts as a slow client.
-        #[see = "docs/guides/slow-clients.md"]
+        #[see = "docs/guides/failover.md#slow-clients"]
         session_queue_events: u32 = 4_096, from 1 => 1 << 20;
         /// The longest reconnect timeout that a client may ask for.
         session_reconnect_timeout_max: Duration = RECONNECT_TIMEOUT_MAX,
