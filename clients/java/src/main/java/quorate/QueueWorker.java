@@ -9,6 +9,7 @@ import java.util.List;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Future;
 import org.jspecify.annotations.Nullable;
 import quorate.protocol.Answer;
@@ -61,6 +62,9 @@ final class QueueWorker implements Registration {
     private final WorkQueue.Handler handler;
     private final Set<Lease> running = new LinkedHashSet<>();
     private final Queue<Report> results = new ArrayDeque<>();
+    private final JobThreads jobThreads;
+    /** The outcomes that the handlers' threads have passed on since the last step. */
+    private final Queue<Report> outcomes = new ConcurrentLinkedQueue<>();
     /** The number of jobs that are leased, but not read yet. */
     private int arriving;
 
@@ -78,6 +82,7 @@ final class QueueWorker implements Registration {
         this.queue = queue;
         this.concurrency = concurrency;
         this.handler = handler;
+        jobThreads = new JobThreads(channel.threads, () -> channel.threads.onLoop(this::wake));
     }
 
     void start() {
@@ -107,6 +112,9 @@ final class QueueWorker implements Registration {
         isAwake = false;
         if (ended.isDone()) {
             return;
+        }
+        while (!outcomes.isEmpty()) {
+            finish(outcomes.remove());
         }
         if (isStopping && running.isEmpty()) {
             if (!isSending && results.isEmpty() && arriving == 0) {
@@ -209,21 +217,23 @@ final class QueueWorker implements Registration {
         onAnswer(queue.leasedBy(taken), () -> receive(taken, count, sentAt), jobs -> {
             arriving -= count;
             if (jobs != null) {
-                jobs.forEach(job -> begin(new Lease(job, sentAt)));
+                begin(jobs, sentAt);
             }
         });
     }
 
-    private void begin(Lease lease) {
-        if (isStopping) {
-            results.add(new Report(lease, lease.job.report("release", null, null), false));
-        } else {
-            running.add(lease);
-            channel.threads.onWorker(() -> {
-                Object outcome = handle(lease.job);
-                channel.threads.onLoop(() -> finish(lease, outcome));
-            });
+    private void begin(List<Job> jobs, long sentAt) {
+        var runs = new ArrayList<Runnable>();
+        for (Job job : jobs) {
+            var lease = new Lease(job, sentAt);
+            if (isStopping) {
+                results.add(new Report(lease, job.report("release", null, null), false));
+            } else {
+                running.add(lease);
+                runs.add(() -> outcomes.add(new Report(lease, handle(job), false)));
+            }
         }
+        jobThreads.addAll(runs);
     }
 
     private Object handle(Job job) {
@@ -236,14 +246,14 @@ final class QueueWorker implements Registration {
         }
     }
 
-    private void finish(Lease lease, Object outcome) {
+    private void finish(Report outcome) {
+        Lease lease = outcome.lease();
         running.remove(lease);
         if (!lease.job.isSettled) {
             Object own = lease.job.ownReport.get();
             lease.isQuiet |= own != null;
-            results.add(new Report(lease, own != null ? own : outcome, false));
+            results.add(own != null ? new Report(lease, own, false) : outcome);
         }
-        wake();
     }
 
     /** Receives the answer to a call, or null after a failure that has stopped the worker. */
