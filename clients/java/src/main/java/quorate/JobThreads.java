@@ -28,6 +28,10 @@ final class JobThreads {
         callThread();
     }
 
+    synchronized boolean hasWaiting() {
+        return !waiting.isEmpty();
+    }
+
     private void callThread() {
         if (!isCalled && !waiting.isEmpty()) {
             isCalled = true;

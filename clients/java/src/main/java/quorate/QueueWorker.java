@@ -139,6 +139,14 @@ final class QueueWorker implements Registration {
                 reports.add(new Report(lease, lease.job.report("extend", null, lease.lengthMs), true));
             }
         }
+        for (Report result : results) {
+            nextAt = Math.min(nextAt, result.lease().dueAt());
+        }
+        // A command that went ahead of the batch would split the jobs into two groups, which take turns from then on.
+        if (nextAt > now && (arriving > 0 || jobThreads.hasWaiting())) {
+            timer = nextAt == Long.MAX_VALUE ? null : channel.threads.after(nextAt - now, this::wake);
+            return;
+        }
         while (!results.isEmpty() && reports.size() < WorkQueue.BATCH_JOBS_MAX) {
             reports.add(results.remove());
         }
