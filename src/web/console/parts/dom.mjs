@@ -1,5 +1,7 @@
 // Elements, and numbers and times as text. The listener's Content-Security-Policy allows no inline styles.
 
+import { sentence } from './errors.mjs';
+
 /**
  * An element. Attributes may be left out; names that begin with `on` are listeners. Attributes and children that are
  * undefined, null or false do not count.
@@ -22,6 +24,11 @@ export function fill(element, ...children) {
   element.replaceChildren(.../** @type {Node[]} */ (all));
 }
 
+/** Keeps a text that has not changed, which would otherwise be read aloud again. @param {Element} element @param {string} text */
+export function say(element, text) {
+  if (element.textContent !== text) fill(element, text);
+}
+
 /** A function that draws at most once per animation frame, however often it is called. @param {Action} draw */
 export function perFrame(draw) {
   /** @type {number | undefined} */
@@ -38,7 +45,7 @@ export function perFrame(draw) {
 export const problemText = () => h('p', { class: 'problem', role: 'alert' });
 
 /** What is done with an error: its text is shown there. @type {(place: Element) => Failed} */
-export const into = (place) => (error) => fill(place, error.message);
+export const into = (place) => (error) => fill(place, sentence(error));
 
 /**
  * A form in one line; `submit` is called in place of what a browser does.
@@ -109,12 +116,17 @@ export function bytes(value = NaN) {
   return Number.isFinite(value) ? `${count(value / 1024 ** power)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}` : '–';
 }
 
-/** A duration in its largest unit. @param {number} [ms] */
+/** @param {number} number @param {string} noun */
+export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
+
+/** A duration in its two largest units, such as 1 min 30 s. @param {number} [ms] */
 export function span(ms = NaN) {
+  if (!Number.isFinite(ms)) return '–';
   /** @type {[number, string][]} */
   const units = [[86400000, 'd'], [3600000, 'h'], [60000, 'min'], [1000, 's']];
-  const [size, unit] = units.find(([least]) => ms >= least) ?? [1, 'ms'];
-  return Number.isFinite(ms) ? `${Math.max(0, Math.floor(ms / size))} ${unit}` : '–';
+  const [[size, unit] = [1, 'ms'], [smaller, second] = [Infinity, '']] = units.filter(([least]) => ms >= least);
+  const rest = Math.floor((ms % size) / smaller);
+  return `${Math.max(0, Math.floor(ms / size))} ${unit}${rest > 0 ? ` ${rest} ${second}` : ''}`;
 }
 
 /** A point in time: the time of day, with the date if that is not today's. @param {number} ms */

@@ -13,8 +13,10 @@ export function route() {
 export const address = (page, parameters = {}) =>
   `#${page}?${new URLSearchParams(Object.entries(parameters).flatMap(([key, value]) => (value ? [[key, value]] : [])))}`.replace(/\?$/, '');
 
-/** Changes some parameters of the page. @param {Params} parameters */
+/** Changes some parameters of the page. If they are the same, the page is updated all the same. @param {Params} parameters */
 export function change(parameters) {
   const now = route();
+  const before = location.hash;
   location.hash = address(now.page, { ...now.parameters, ...parameters });
+  if (location.hash === before) dispatchEvent(new HashChangeEvent('hashchange'));
 }
