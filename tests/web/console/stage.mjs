@@ -65,7 +65,7 @@ export async function startCluster(count) {
     },
     /** Starts killed nodes, and waits until all nodes are ready. */
     async restart(...some) {
-      children.push(...some.map((name) => start('run', '--config', join(dir, `${name}.toml`))));
+      children.push(...some.map((name) => start('run', '--config', join(dir, name, 'node.toml'))));
       for (const name of names) await ready(name);
     },
   };
