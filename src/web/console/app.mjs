@@ -1,7 +1,12 @@
-// The frame of the console: log-in, menu, alarms, and the page that the address names.
+// The frame of the console: its session, the menu, and the page that the address names.
 
 import { connect } from '/client/quorate.mjs';
-import { article, attempt, bar, button, field, fill, h, problemText } from './parts/dom.mjs';
+import { isWaiting, permit, results } from './parts/changes.mjs';
+import { article, fill, h, say } from './parts/dom.mjs';
+import { PASSING, sentence } from './parts/errors.mjs';
+import { doubt, drawAlarms, findNodes, forget, health, probeNodes, readStatus, STATUS_MS } from './parts/health.mjs';
+import { ageText } from './parts/live.mjs';
+import { deleteCookie, isLoggedOut, loginForm, logOut } from './parts/login.mjs';
 import { address, route } from './parts/route.mjs';
 import { samples } from './parts/samples.mjs';
 
@@ -10,38 +15,42 @@ const PAGES = ['overview', 'network', 'topics', 'views', 'queues', 'sessions', '
 const load = (name) => import(`./pages/${name}.mjs`);
 // It arrives while the session is opened.
 load(PAGES.includes(route().page) ? route().page : PAGES[0]).catch(() => {});
-const STATUS_MS = 2000;
 /** Pages read again by themselves, so a read that hangs should fail early. */
 const READ_MS = 10_000;
+const CONNECT_MS = 4000;
 /** Wrong credentials, or none: the cookie is old or missing. */
 const UNKNOWN = [402, 403];
-/** States in which somebody has to do something. */
-const ALARMING = ['quarantined', 'poisoned', 'read-only'];
+const ENDED = 'Your login has ended, for example by a logout in another tab, a new password or the removal of the principal.';
 
-const problem = problemText();
-const [where, user, alarms, main] = [h('span'), h('span'), h('p', { role: 'status' }), h('main', 'Connecting to a node.')];
+const [where, age, user, main] = [h('span'), h('b', { class: 'bad' }), h('span'), h('main', 'Connecting to a node.')];
 const links = PAGES.map((name) => h('a', { href: address(name) }, name[0].toUpperCase() + name.slice(1)));
 
 /** The session, which another node continues when the one that serves it ends. @type {Api.Session} */
 let session;
-/** @type {Promise<unknown> | undefined} */
-let loggingOut;
-let urls = ['/'];
-/** @type {Me} */
+/** It is empty without a login. @type {Me} */
 let me = {};
-/** @type {Answer.Status | undefined} */
-let status;
-/** When a quorum, and each member by name, was last seen. @type {Map<string, number>} */
-const seen = new Map();
 /** @type {Page | undefined} */
 let page;
 /** @type {string | undefined} */
 let shown;
 
+/** @param {Api.Session} through @param {string | object} query */
+async function insist(through, query) {
+  for (;;) {
+    try {
+      return await through.read(query, { timeout: Infinity });
+    } catch (error) {
+      if (!PASSING.includes(/** @type {Failure} */ (error).code ?? 0)) throw error;
+      await new Promise((resolve) => setTimeout(resolve, STATUS_MS));
+    }
+  }
+}
+
 const context = /** @type {Context} */ ({
-  /** Without a quorum too: then the frame says how old the answer may be. */
+  /** It is answered without a quorum too, and the frame then says how old the answer may be. */
   read: (/** @type {string | object} */ query) => session.read(query, { level: 'stale', timeout: READ_MS }),
-  command: async (command) => Object.values((await session.command(command)).reply ?? {})[0],
+  insist: (/** @type {object} */ query) => insist(session, query),
+  command: async (command) => Object.values((await session.command(command, { timeout: Infinity })).reply ?? {})[0],
   /** Calls `take` with each event of the selected topics. Gives a function that ends it. */
   watch(selector, take, failed) {
     try {
@@ -53,45 +62,29 @@ const context = /** @type {Context} */ ({
     }
   },
   me: () => me,
-  entry: () => Math.max(0, ...(status?.nodes ?? []).map((node) => node.applied_index ?? 0)),
-  refresh: look,
+  entry: () => Math.max(0, ...(health.status?.nodes ?? []).map((node) => node.applied_index ?? 0)),
 });
 
 async function look() {
   if (!me.session) return;
-  try {
-    ({ json: status } = await context.read('cluster_status'));
-    for (const node of status.nodes) {
-      if (node.state) seen.set(node.name, Date.now());
-      node.seen = seen.get(node.name);
-    }
-    if (status.quorum.live >= status.quorum.needed) seen.set('', Date.now());
-    page?.status?.(status);
-    fill(problem);
-  } catch (error) {
-    // It is read aloud when it changes.
-    const { message } = /** @type {Error} */ (error);
-    if (problem.textContent !== message) fill(problem, message);
-  }
-  frame();
+  if (!health.isCurrent()) probeNodes();
+  const permitting = context.read('own_permissions').then(({ json }) => permit(json), () => {});
+  await Promise.all([permitting, readStatus(session, context.read, () => me.node).then(draw)]);
 }
 
-function frame() {
-  const { nodes = [], quorum, leader } = status ?? {};
-  const isStale = quorum && quorum.live < quorum.needed;
-  const last = seen.get('');
-  const age = last ? `up to ${Math.ceil((Date.now() - last) / 1000)} s old` : 'of an unknown age';
-  const stale = isStale && h('b', { class: 'bad' }, `Stale: this data is ${age}.`);
-  fill(where, `You are on ${me.node}. `, status && `Leader: ${leader ?? 'none'}. `, stale);
-  const found = [];
-  if (!me.isConnected) found.push('Connecting to a node.');
-  if (isStale) found.push('There is no quorum. Changes are delayed until it returns.');
-  for (const { name, state } of nodes) {
-    if (!state) found.push(`${name} is unreachable.`);
-    else if (ALARMING.includes(state)) found.push(`${name} is ${state}.`);
+function draw() {
+  if (!me.session) return;
+  if (isLoggedOut()) {
+    leave().close();
+    askForLogin(ENDED);
+    return;
   }
-  if (new Set(nodes.map((node) => node.state_hash).filter(Boolean)).size > 1) found.push('The state hashes of the members differ.');
-  if (alarms.textContent !== found.join(' ')) fill(alarms, found.join(' '));
+  const { status } = health;
+  const isConfirmed = drawAlarms(me.node);
+  say(where, health.isCurrent() ? `You are on ${me.node}.${status ? ` Leader: ${status.leader ?? 'none'}.` : ''}` : 'Connecting to a node.');
+  say(age, isConfirmed ? '' : ageText());
+  main.className = isConfirmed ? '' : 'stale';
+  if (status) page?.status?.(status, health.isCurrent());
 }
 
 async function show() {
@@ -102,8 +95,7 @@ async function show() {
     return;
   }
   if (name !== shown) {
-    /** @type {(error: Error) => Record<string, MakePage>} */
-    const failed = (error) => ({ [name]: () => ({ element: article('Not loaded', error.message) }) });
+    const failed = () => ({ [name]: () => ({ element: article('Not loaded', 'The node of this page has ended. Open the console of another node.') }) });
     const { [name]: make } = await load(name).catch(failed);
     // Another one may have been chosen meanwhile.
     if (!me.session || route().page !== name || name === shown) return;
@@ -115,101 +107,111 @@ async function show() {
     if (shown) title?.focus();
     document.title = `${title?.textContent} – Quorate`;
     shown = name;
-    if (status) page.status?.(status);
+    draw();
   }
   page?.update?.(route().parameters);
 }
 
+/** Takes everything of the login off the page, and returns its session. */
+function leave() {
+  page?.close?.();
+  [me, shown, page, main.className] = [{}, undefined, undefined, ''];
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close();
+  for (const done of results.querySelectorAll('.good')) done.remove();
+  for (const place of [where, age, user, main]) fill(place);
+  forget();
+  permit(undefined);
+  return session;
+}
+
+/** @param {string | false} reason */
+function askForLogin(reason) {
+  const form = loginForm(begin, reason);
+  forget();
+  document.title = 'Quorate';
+  fill(main, form.element);
+  form.focus();
+}
+
+async function endLogin() {
+  const ending = leave();
+  askForLogin(false);
+  await logOut(() => insist(ending, 'log_out'));
+  await ending.close();
+}
+
+/** Returns false if somebody has to log in. */
 async function open() {
   // A session without credentials would be audited as a refusal. If this node has ended, the others are tried.
-  const hasCredentials = await fetch('/console/credentials', { signal: AbortSignal.timeout(STATUS_MS) })
-    .then((answer) => answer.json()).catch(() => true);
-  if (hasCredentials === false) {
-    logIn({ code: UNKNOWN[0] });
-    return;
+  const credentials = fetch('/console/credentials', { signal: AbortSignal.timeout(STATUS_MS) }).then((answer) => answer.json()).catch(() => true);
+  const [hasCredentials] = await Promise.all([credentials, findNodes()]);
+  if (hasCredentials === false) return false;
+  if (isLoggedOut()) {
+    deleteCookie().catch(() => {});
+    return false;
   }
-  // A logout closes the session before its answer has deleted the cookie.
-  await loggingOut?.catch(() => {});
   // The console starts over when its session ends, since the cookie may be gone or belong to somebody else by then.
-  session = await connect(urls, { renewSession: false }).catch(async (error) => {
+  const options = { renewSession: false, jsonText: true, connectTimeout: CONNECT_MS };
+  const opened = await connect(['/', ...health.nodes.map(({ web }) => web)], options).catch(async (error) => {
+    if (!UNKNOWN.includes(error.code)) throw error;
     // A cookie that is no longer valid would be audited as a refusal at every visit.
-    if (UNKNOWN.includes(error.code)) await fetch('/v1/logout', { method: 'POST' }).catch(() => {});
-    throw error;
+    await deleteCookie().catch(() => {});
   });
+  if (!opened) return false;
+  session = opened;
   const info = await context.read('session_info').catch((error) => {
-    session.close();
-    // Without its code: nobody has to log in for that.
-    throw new Error(error.message);
+    opened.close();
+    throw new Error(sentence(error));
   });
   if (!info.principal) {
-    session.close();
-    logIn({ code: UNKNOWN[0] });
-    return;
+    opened.close();
+    return false;
   }
-  session.addEventListener('closed', () => {
-    [me, shown] = [{}, undefined];
-    page?.close?.();
-    begin();
+  const own = (me = { ...info });
+  opened.addEventListener('closed', () => {
+    if (me !== own) return;
+    leave();
+    begin(ENDED);
   });
-  session.addEventListener('disconnected', () => {
-    me.isConnected = false;
-    frame();
-  });
-  session.addEventListener('reconnected', ({ node }) => {
-    Object.assign(me, { node, isConnected: true });
+  opened.addEventListener('disconnected', () => {
+    if (me !== own) return;
+    doubt();
     look();
   });
-  me = { ...info, isConnected: true };
-  fill(user, me.principal, button('Log out', logOut, problem));
-  context.samples ??= samples(context.read, () => {
-    page?.samples?.();
-    if (status) page?.status?.(status);
+  opened.addEventListener('reconnected', ({ node }) => {
+    own.node = node;
+    look();
   });
+  context.samples ??= samples(context.read, () => page?.samples?.());
   await look();
+  if (me !== own) return true;
+  fill(user, me.principal, h('button', { type: 'button', onclick: endLogin }, 'Log out'));
   await show();
-  const answer = await fetch('/v1/nodes').catch(() => {});
-  if (answer?.ok) urls = ['/', ...(await answer.json()).map((/** @type {{ web: string }} */ node) => node.web)];
   // They have to be here when the node that serves them ends.
-  for (const name of PAGES) await load(name).catch(() => {});
+  await Promise.allSettled(PAGES.map(load));
+  return true;
 }
 
-/** Opens a session as soon as there is a node. Without a valid cookie somebody has to log in. */
-function begin() {
-  open().catch((error) => {
-    if (error.code) return logIn(error);
-    fill(problem, error.message);
-    return setTimeout(begin, STATUS_MS);
-  });
+/** Opens a session as soon as there is a node. @param {string | false} reason why a login may be needed */
+async function begin(reason = false) {
+  try {
+    if (!await open()) askForLogin(reason);
+  } catch (error) {
+    const { code, cause } = /** @type {Failure} */ (error);
+    if (code) {
+      askForLogin(sentence(error));
+      return;
+    }
+    fill(main, h('h1', 'No node serves this page'), h('p', { class: 'problem' }, sentence(cause ?? error)), h('p', 'The page keeps trying.'));
+    probeNodes();
+    setTimeout(begin, STATUS_MS, reason);
+  }
 }
 
-/** @param {{ code: number, message?: string }} reason */
-function logIn(reason) {
-  for (const place of [where, user, alarms, problem]) fill(place);
-  document.title = 'Quorate';
-  const [name, wrong] = [h('input', { autocomplete: 'username' }), problemText()];
-  const password = h('input', { type: 'password', autocomplete: 'current-password' });
-  const submit = async () => {
-    const answer = await fetch('/v1/login', { method: 'POST', body: JSON.stringify({ principal: name.value, password: password.value }) });
-    if (!answer.ok) throw new Error((await answer.json()).detail);
-    await open();
-  };
-  fill(main, h('h1', 'Log in'), bar((event) => attempt(/** @type {Element} */ (event.submitter), submit, wrong),
-    field('Principal', name), field('Password or token', password), h('button', 'Log in')),
-  h('p', { class: 'quiet' }, 'With a token from your identity provider, leave the principal empty.'), wrong);
-  if (!UNKNOWN.includes(reason.code)) fill(wrong, reason.message);
-  name.focus();
-}
-
-async function logOut() {
-  const ending = session;
-  loggingOut = fetch('/v1/logout', { method: 'POST' });
-  await loggingOut;
-  await ending?.close();
-}
-
-document.body.append(
-  h('header', h('b', 'Quorate'), where, user),
-  h('div', { class: 'alarms' }, alarms, problem), h('nav', { class: 'menu', 'aria-label': 'Pages' }, links), main);
+document.body.append(h('header', h('b', 'Quorate'), h('span', where, ' ', age), user), h('div', { class: 'news' }, health.element, results),
+  h('nav', { class: 'menu', 'aria-label': 'Pages' }, links), main);
 addEventListener('hashchange', show);
+addEventListener('beforeunload', (event) => isWaiting() && event.preventDefault());
 setInterval(look, STATUS_MS);
+setInterval(draw, 1000);
 begin();

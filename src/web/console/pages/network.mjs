@@ -1,19 +1,21 @@
 // The members of the cluster by name, also those that are away, their connections, and acts on them.
 
-import { article, button, bytes, choice, clock, count, facts, field, fill, h, problemText } from '../parts/dom.mjs';
-import { ask } from '../parts/dialog.mjs';
+import { article, bytes, choice, clock, count, facts, field, fill, h, problemText } from '../parts/dom.mjs';
+import { act, ask, may } from '../parts/changes.mjs';
 import { ms } from '../parts/samples.mjs';
 import { table } from '../parts/table.mjs';
 
+const NEEDS = 'CONTROL_SERVER';
 const REMOVED = 'The node is removed permanently. It can rejoin with an empty data directory.';
 const DRAINED = 'The node continues to replicate and vote, but gives up leadership. It serves clients again after a restart.';
 const REPLACED = 'Then start a node of the same name with an empty data directory. It joins, and votes once it has caught up.';
 
 /** @type {MakePage} */
-export function network({ read, samples, refresh }) {
+export function network({ read, samples }) {
   const [summary, links, problem, chosen] = [h('div'), h('div'), problemText(), choice([])];
   /** @type {Answer.Status} */
   let status;
+  let isKnown = false;
 
   /**
    * A column with a figure; one of a member that is away is not known.
@@ -25,52 +27,77 @@ export function network({ read, samples, refresh }) {
     return [name, (node) => print(known(node)), { value: known }];
   };
   const newest = () => Math.max(...status.nodes.map((node) => node.committed_index ?? 0));
+  /** @type {Table.Options<Answer.Member>} */
+  const options = { key: (node) => node.name, mark: (node) => !node.state && 'away' };
   /** @type {Table<Answer.Member>} */
   const members = table('Members', [
     ['Name', 'name'],
-    ['State', stateOf, { mark: (node) => (node.state === 'ready' ? 'good' : 'bad') }],
-    ['Role', 'role'],
+    ['State', (node) => (isKnown ? stateOf(node) : 'unknown'), { mark: (node) => (isKnown && node.state === 'ready' ? 'good' : 'bad') }],
+    ['Role', (node) => (isKnown ? node.role : undefined)],
     ['Member', 'membership'],
+    ['Address', 'address'],
+    ['Version', (node) => samples.nodes.get(node.name)?.now?.version],
+    ['State hash', (node) => node.state_hash?.slice(0, 8), { title: (node) => node.state_hash }],
+  ], options);
+  /** @type {Table<Answer.Member>} */
+  const loads = table('Load', [
+    ['Name', 'name'],
     figure('Behind', (node) => newest() - (node.applied_index ?? NaN)),
     figure('Topics', (node) => node.topics),
     figure('Sessions', (node) => node.sessions),
     figure('Updates/s', (_, known) => known?.points.quorate_updates_applied_total.at(-1)?.[1]),
     figure('Flush p99', (_, known) => known?.points.quorate_disk_flush_seconds.at(-1)?.[1], ms),
     figure('Log', (_, known) => known?.now?.quorate_log_bytes, bytes),
-    ['Version', (node) => samples.nodes.get(node.name)?.now?.version],
-    ['State hash', (node) => node.state_hash?.slice(0, 8), { title: (node) => node.state_hash }],
-    ['Address', 'address'],
-  ], { key: (node) => node.name, mark: (node) => !node.state && 'away' });
+  ], options);
 
   function draw() {
     const { quorum: { live, needed, voters }, nodes, leader, term, hash_index: index } = status;
     const { state_bytes: size, state_limit_bytes: limit } = status;
     const hashes = new Set(nodes.map((node) => node.state_hash).filter(Boolean));
-    fill(summary, facts([
+    fill(summary, facts(!isKnown ? [['Quorum', 'unknown, because no node answers']] : [
       ['Quorum', `${live} of ${voters} voters, ${needed} needed`], ['Spare voters', live < needed ? 'no quorum' : live - needed],
       ['Leader', leader], ['Term', term], ['State', index && `${hashes.size > 1 ? 'DIFFERS' : 'equal'} at entry ${index}`],
       ['State size', size === undefined ? null : `${bytes(size)}${limit ? ` of ${bytes(limit)}` : ''}`],
     ]));
     members.show(nodes);
-    fill(links, matrix(status, samples.nodes));
+    loads.show(nodes);
+    fill(links, isKnown ? matrix(status, samples.nodes) : 'Unknown.');
     const names = nodes.map((node) => node.name);
     if (names.join() !== Array.from(chosen.options, (option) => option.value).join()) fill(chosen, names.map((name) => h('option', name)));
+  }
+
+  /**
+   * The cluster takes no version for these changes, so the page refuses one whose preview is outdated.
+   * @param {{ title: string, content: Child, verb: string, query: Record<string, string>, done: string }} change
+   */
+  function confirm({ query, done, ...dialog }) {
+    const state = () => isKnown && JSON.stringify([status.leader, status.nodes.map((node) => [node.name, node.membership, node.state])]);
+    const seen = state();
+    if (!seen) throw new Error('The members cannot be changed while their state is unknown. Wait until a node answers.');
+    const run = async () => {
+      if (state() !== seen) throw new Error('The members or their states have changed since this preview. Close it, and open it again.');
+      await read(query);
+      return done;
+    };
+    ask({ ...dialog, run, typed: chosen.value });
   }
 
   function lead() {
     const name = chosen.value;
     const text = `${status.leader ?? 'No node'} is the leader now. The quorum does not change, and writes pause briefly.`;
-    ask(`Make ${name} the leader`, h('p', text), 'Make it the leader', () => read({ transfer_leadership: name }).then(refresh), name);
+    const query = { transfer_leadership: name };
+    confirm({ title: `Make ${name} the leader`, content: h('p', text), verb: 'Make it the leader', query, done: `${name} is the leader.` });
   }
 
   function drain() {
     const name = chosen.value;
     const { sessions } = status.nodes.find((node) => node.name === name) ?? {};
     const left = status.nodes.filter((node) => node.state === 'ready' && node.name !== name).map((node) => node.name);
-    ask(`Drain ${name}`, [
+    const content = [
       facts([['Sessions that move', count(sessions)], ['Nodes left to serve clients', left.join(', ') || 'NONE']]),
       !left.length && h('p', { class: 'bad' }, 'This will be refused: start another node first.'), h('p', DRAINED),
-    ], 'Drain', () => read({ drain_member: name }).then(refresh), name);
+    ];
+    confirm({ title: `Drain ${name}`, content, verb: 'Drain', query: { drain_member: name }, done: `${name} has begun to hand its clients over.` });
   }
 
   /** `what` says what comes after the removal. @param {string} verb @param {string} what */
@@ -82,20 +109,21 @@ export function network({ read, samples, refresh }) {
     // With cluster.quorum more than a majority is needed.
     const wanted = needed > majority(voters) ? Math.min(needed, left.length) : 0;
     const [alive, enough] = [left.filter((node) => node.state).length, Math.max(majority(left.length), wanted)];
-    ask(`${verb} ${name}`, [
+    const content = [
       facts([['Voters', `${voters} → ${left.length}`], ['Needed', `${needed} → ${enough}`], ['Live', `${live} → ${alive}`],
         ['Spare voters afterwards', alive < enough ? 'NO QUORUM' : alive - enough]]),
       alive < enough && h('p', { class: 'bad' }, 'The removal waits until enough others are live. Start them first.'), h('p', what),
-    ], verb, () => read({ remove_member: name }).then(refresh), name);
+    ];
+    confirm({ title: `${verb} ${name}`, content, verb, query: { remove_member: name }, done: `${name} is no longer a member.` });
   };
 
   return {
-    element: article('Network', summary, members.element, h('section', h('h2', 'Connections between members'), links),
-      h('section', h('h2', 'Change the cluster'), h('div', { class: 'bar' }, field('Member', chosen),
-        button('Make it the leader …', lead, problem), button('Drain it …', drain, problem),
-        button('Replace it …', remove('Replace', REPLACED), problem, 'danger'), button('Remove it …', remove('Remove', REMOVED), problem, 'danger')), problem)),
-    status(now) {
-      status = now;
+    element: article('Network', summary, members.element, loads.element, h('section', h('h2', 'Connections between members'), links),
+      h('section', { 'data-needs': NEEDS, class: !may(NEEDS) && 'denied' }, h('h2', 'Change the cluster'), h('div', { class: 'bar' }, field('Member', chosen),
+        act('Make it the leader …', NEEDS, lead, problem), act('Drain it …', NEEDS, drain, problem),
+        act('Replace it …', NEEDS, remove('Replace', REPLACED), problem), act('Remove it …', NEEDS, remove('Remove', REMOVED), problem)), problem)),
+    status(now, isCurrent) {
+      [status, isKnown] = [now, isCurrent];
       draw();
     },
   };

@@ -4,6 +4,7 @@ import { alerts } from '../parts/alerts.mjs';
 import { chart } from '../parts/chart.mjs';
 import { article, bytes, count, fill, h, span } from '../parts/dom.mjs';
 import { lags, lagText, sessionOf } from '../parts/lags.mjs';
+import { live } from '../parts/live.mjs';
 import { address } from '../parts/route.mjs';
 import { FIGURES, lines } from '../parts/samples.mjs';
 import { table } from '../parts/table.mjs';
@@ -31,32 +32,32 @@ export function overview({ read, samples }) {
     ['Branch', 'path', { href: (one) => (one.topics > 1 ? address('overview', { branch: one.path }) : address('topics', { select: selectorOf(one.path) })) }],
     ['Topics', (one) => count(one.topics), { value: (one) => one.topics }],
     ['Memory', (one) => bytes(one.bytes), { value: (one) => one.bytes }],
-  ], { key: (one) => one.path });
+  ], { key: (one) => one.path, wraps: true });
   /** @type {Table<Answer.Session & Lag>} */
   const slowest = table('Slowest clients', [
     ['Principal', (one) => one.principal || '(anonymous)', { href: (one) => address('sessions', { id: one.session }) }],
     ['Client identifier', (one) => one.properties.$ClientId], ['Address', (one) => one.properties.$ClientIP], ['Node', 'node'],
     ['Lag', (one) => lagText(one), { value: (one) => one.entries }],
-  ], { key: (one) => one.session });
+  ], { key: (one) => one.session, wraps: true });
   /** @type {string | undefined} */
   let below;
   /** @type {Answer.Queue[]} */
   let queues = [];
 
-  /** @param {Answer.Status} status */
-  function draw(status) {
+  /** @param {Answer.Status} status @param {boolean} isCurrent */
+  function draw(status, isCurrent) {
     const { nodes, quorum, state_bytes: size, state_limit_bytes: limit } = status;
     const found = alerts(status, samples, queues);
-    open.show(found);
+    open.show(isCurrent ? found : [], !isCurrent && 'Unknown, because no node answers.');
     open.element.hidden = false;
     const there = nodes.filter((node) => node.state);
     const ready = nodes.filter((node) => node.state === 'ready').length;
     const rates = (/** @type {string} */ metric) => there.flatMap(({ name }) => samples.nodes.get(name)?.points[metric].at(-1)?.[1] ?? []);
     const sum = (/** @type {number[]} */ values) => (values.length ? Math.round(values.reduce((all, value) => all + value)) : NaN);
-    const [health, mark] = quorum.live < quorum.needed ? ['No quorum', 'bad']
+    const [health, mark] = !isCurrent ? ['Unknown', 'bad'] : quorum.live < quorum.needed ? ['No quorum', 'bad']
       : ready < nodes.length ? ['Degraded', 'warning'] : found.length ? ['Has alerts', 'warning'] : ['Healthy', 'good'];
     fill(tiles,
-      tile('Health', h('span', { class: mark }, health), `${ready} of ${nodes.length} members ready`),
+      tile('Health', h('span', { class: mark }, health), isCurrent ? `${ready} of ${nodes.length} members ready` : 'no node answers'),
       // Every member applies every update.
       tile('Updates', count(Math.round(Math.max(...rates(UPDATES)))), 'per second'),
       tile('Events delivered', count(sum(rates(EVENTS))), 'per second'),
@@ -69,50 +70,42 @@ export function overview({ read, samples }) {
     for (const { metric, show } of charts) show(lines(samples, metric, end - CHART_MS), end - CHART_MS, end);
   }
 
-  async function branches() {
-    const asked = below;
-    const found = await read({ branches: asked ?? null }).catch((/** @type {Error} */ error) => error);
-    if (asked !== below) return;
-    largest.show(found instanceof Error ? [] : found.branches.slice(0, ROWS_MAX), found instanceof Error && found.message);
-    fill(ofBranches, !(found instanceof Error) && found.is_cut && 'There are too many topics to count them all, so later paths are missing.');
+  const branches = live([largest.element, ofBranches], () => read({ branches: below ?? null }), (found) => {
+    largest.show(found.branches.slice(0, ROWS_MAX));
+    fill(ofBranches, found.is_cut && 'There are too many topics to count them all, so later paths are missing.');
+  }, BRANCHES_MS);
+
+  async function slowClients() {
+    const { behind, silent } = await lags(read);
+    const slow = [...behind].sort(([, one], [, other]) => other.entries - one.entries);
+    const listed = await Promise.all(slow.slice(0, ROWS_MAX).map(async ([id, lag]) => {
+      const one = await sessionOf(read, id);
+      return one ? [{ ...one.info, ...lag }] : [];
+    }));
+    return { listed: listed.flat(), silent };
   }
 
-  async function clients() {
-    try {
-      const { behind, silent } = await lags(read);
-      const slow = [...behind].sort(([, one], [, other]) => other.entries - one.entries);
-      const listed = await Promise.all(slow.slice(0, ROWS_MAX).map(async ([id, lag]) => {
-        const one = await sessionOf(read, id);
-        return one ? [{ ...one.info, ...lag }] : [];
-      }));
-      slowest.show(listed.flat(), 'No client is behind.');
-      fill(ofClients, silent.length > 0 && `No figures from ${silent.join(', ')}.`);
-    } catch (error) {
-      slowest.show([], /** @type {Error} */ (error).message);
-    }
-  }
+  const clients = live([slowest.element, ofClients], slowClients, ({ listed, silent }) => {
+    slowest.show(listed, 'No client is behind.');
+    fill(ofClients, silent.length > 0 && `No figures from ${silent.join(', ')}.`);
+  }, CLIENTS_MS);
+  const alerting = live(open.element, () => read('queues').catch(withoutQueues), (found) => { queues = found; }, CLIENTS_MS);
 
-  async function refresh() {
-    clients();
-    // A node of an earlier version refuses the read.
-    queues = await read('queues').catch(() => []);
-  }
-
-  refresh();
-  const timers = [setInterval(() => document.hidden || refresh(), CLIENTS_MS), setInterval(() => document.hidden || branches(), BRANCHES_MS)];
   return {
-    element: article('Overview', tiles, open.element, h('div', { class: 'charts few' }, charts.map((one) => one.element)),
-      h('div', { class: 'split' }, h('div', largest.element, path, ofBranches), h('div', slowest.element, ofClients))),
+    element: article('Overview', tiles, alerting.element, h('div', { class: 'charts few' }, charts.map((one) => one.element)),
+      h('div', { class: 'split' }, h('div', branches.element, path), clients.element)),
     status: draw,
     update(now) {
       below = now.branch;
       const parent = below?.split('/').slice(0, -1).join('/');
       fill(path, below && [`Below ${below}. `, h('a', { href: address('overview', { branch: parent }) }, 'Up one level')]);
-      branches();
+      branches.restart();
     },
-    close: () => timers.forEach(clearInterval),
   };
 }
+
+/** An operator who may not see the queues still gets the other alerts. @param {Failure} error */
+const withoutQueues = (error) => (error.code === 401 ? [] : Promise.reject(error));
 
 /** The selector of a branch. @param {string} path */
 const selectorOf = (path) => `?${path.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')}//`;

@@ -24,9 +24,9 @@ export function confirm(isInStep) {
   if (isInStep) confirmedAt = Date.now();
 }
 
-/** @param {number} time */
-export const confirmedText = (time = confirmedAt) =>
-  (time ? `last confirmed at ${clock(time)}, ${span(Math.max(1000, Date.now() - time))} ago` : 'of an unknown age');
+export const ageText = () => (confirmedAt
+  ? `Stale: this page's data was last confirmed at ${clock(confirmedAt)}, ${span(Math.max(1000, Date.now() - confirmedAt))} ago.`
+  : "Stale: the age of this page's data is unknown.");
 
 /** Reads everything on the page again, for example after a change. */
 export function refreshAll() {

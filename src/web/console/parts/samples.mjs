@@ -1,6 +1,7 @@
 // Figures of all nodes over time, from the metrics that the cluster gives to its clients.
 
 import { bytes, count, span } from './dom.mjs';
+import { sentence } from './errors.mjs';
 
 const INTERVAL_MS = 5000;
 // An hour.
@@ -73,7 +74,7 @@ export function samples(read, changed) {
       for (const name of found.nodes.keys()) if (!nodes.some(({ node }) => node === name)) found.nodes.delete(name);
       found.problem = '';
     } catch (error) {
-      found.problem = /** @type {Error} */ (error).message;
+      found.problem = sentence(error);
     }
     changed();
   }

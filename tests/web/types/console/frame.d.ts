@@ -198,7 +198,7 @@ declare namespace Answer {
   }
 }
 
-type Me = Partial<Answer.Session> & { isConnected?: boolean };
+type Me = Partial<Answer.Session>;
 type Take = (event: Api.TopicEvent & { value?: unknown; version?: Position; initial?: boolean }) => void;
 
 /** What `app.mjs` gives to a page. */
