@@ -62,6 +62,13 @@ test('every page shows its data, also after its node was killed', async () => {
     await data.waitFor();
     await tab.page.locator('main:not(.stale)').waitFor();
   });
+
+  await tab.sees(`No settings from ${serving}`);
+  assert.ok(await tab.rows('Node settings').nth(1).locator('.changed').count() > 0, 'settings that differ come first');
+  await tab.open('network');
+  await tab.page.getByRole('combobox', { name: 'Member', exact: true }).selectOption('n2');
+  await tab.button('Remove it …').click();
+  assert.match(await tab.dialog.textContent(), /Voters3 → 2.*Live2 → 1.*NO QUORUM.*Type n2 to confirm/);
   await tab.close();
   await cluster.restart(serving);
 });
