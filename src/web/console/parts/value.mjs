@@ -1,87 +1,100 @@
-// Values of topics: as text, and JSON as a tree that can be folded, with what has changed marked.
+// Values of topics: as text, and JSON as a tree that can be folded, with what has changed marked. A value of type json is its text.
 
-import { fill, h } from './dom.mjs';
+import { count, fill, h } from './dom.mjs';
+import { compact, members } from './json.mjs';
 
-/** Members of one JSON array or object that are shown. */
-const MEMBERS_MAX = 200;
+/** The members of a JSON array or object are shown in steps of this size. */
+const MEMBERS_STEP = 200;
+const LINE_LETTERS = 200;
+/** JSON is unfolded to this depth at first. */
+const OPEN_DEPTH = 3;
 
 /** A value as text that can be edited: binary as base64. @param {unknown} value */
 export function print(value) {
-  if (value === undefined) return 'no value';
+  if (value === undefined || value === null) return 'no value';
   if (value instanceof Uint8Array) return btoa(Array.from(value, (byte) => String.fromCharCode(byte)).join(''));
-  return typeof value === 'object' ? JSON.stringify(value) : String(value);
+  return Object.is(value, -0) ? '-0' : String(value);
 }
 
 /** If `wanted`, a binary value that is valid UTF-8 as its text; any other value as it is. @param {unknown} value @param {boolean} wanted */
 export function asText(value, wanted) {
   if (!wanted || !(value instanceof Uint8Array)) return value;
   try {
-    return new TextDecoder('utf-8', { fatal: true }).decode(value);
+    return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(value);
   } catch {
     return value;
   }
 }
 
-/** A value on one line. @param {unknown} value */
-export function line(value) {
-  const text = print(value);
-  return text.length > 200 ? `${text.slice(0, 200)}…` : text;
+/** The beginning of a value, on one line. @param {string | undefined} type @param {unknown} value */
+export function line(type, value) {
+  const whole = print(value);
+  const start = whole.slice(0, 20 * LINE_LETTERS);
+  const text = type === 'json' && typeof value === 'string' ? compact(start) : start.replace(/\r\n?|\n/g, '↵');
+  return text.length > LINE_LETTERS || start !== whole ? `${text.slice(0, LINE_LETTERS)}…` : text;
 }
 
-/**
- * Numbers that a browser would round are sent as they were written, where the browser can do that.
- * @type {(key: string, value: unknown, context?: { source: string }) => unknown}
- */
-const exact = (_, value, context) =>
-  typeof value === 'number' && JSON.rawJSON && context && String(value) !== context.source ? JSON.rawJSON(context.source) : value;
-
-/** A text as the value of a topic of this type, in the form of commands. @param {string} type @param {string} text */
-export function typed(type, text) {
-  if (type === 'json') return { json: JSON.parse(text, exact) };
-  const number = text.trim() ? Number(text) : NaN;
-  const isNumber = type === 'double' ? Number.isFinite(number) : type === 'int64' && Number.isSafeInteger(number);
-  return { [type]: isNumber ? number : text };
+/** The members of a JSON text by an identifier that also distinguishes repeated keys. @param {Member[]} list */
+function identified(list = []) {
+  /** @type {Map<string, number>} */
+  const seen = new Map();
+  return new Map(list.map((member) => {
+    seen.set(member.name, (seen.get(member.name) ?? 0) + 1);
+    return [`"${member.name}"${seen.get(member.name)}`, member];
+  }));
 }
 
 /** Shows the values of one topic, one after the other. */
 export function valueView() {
   const element = h('div', { class: 'value' });
-  /** @type {Map<string, boolean>} */
-  const folded = new Map();
-  /** @type {unknown} */
+  /** The operator's choices outlive a value: which members are open, and how many of their members are shown. @type {Map<string, boolean>} */
+  const opened = new Map();
+  /** @type {Map<string, number>} */
+  const lengths = new Map();
+  /** @type {string | undefined} */
   let before;
 
-  /** @param {unknown} value */
-  function show(value) {
+  /** @param {string | undefined} type @param {unknown} value */
+  function show(type, value) {
+    const text = print(value);
+    if (text === before) return;
     const focused = /** @type {HTMLElement | null} */ (document.activeElement)?.dataset.at;
-    fill(element, part(value, before === undefined ? value : before, '', ''));
+    fill(element, type === 'json' ? part(text.trim(), (before ?? text).trim(), false, '/', 0) : leaf(text, before ?? text, false));
     if (focused) /** @type {HTMLElement | null} */ (element.querySelector(`[data-at="${CSS.escape(focused)}"]`))?.focus();
-    before = value;
+    before = text;
   }
 
+  /** @type {(text: string, former: string | undefined, label: Child) => Element} */
+  const leaf = (text, former, label) => h('span', { class: text !== former && 'changed' }, label, text);
+
   /**
-   * A member with its name; the members of a folded one are made when it is opened.
-   * @type {(value: unknown, former: unknown, name: string, at: string) => Element}
+   * A member with its label; the members of a folded one are made when it is opened.
+   * @type {(text: string, former: string | undefined, label: Child, at: string, depth: number) => Element}
    */
-  function part(value, former, name, at) {
-    const label = name && [h('b', name), ': '];
-    if (value === null || typeof value !== 'object' || value instanceof Uint8Array) {
-      return h('span', { class: print(value) !== print(former) && 'changed' }, label, at ? JSON.stringify(value) : print(value));
-    }
-    const names = Object.keys(value);
-    const [now, then] = /** @type {(Record<string, unknown> | undefined)[]} */ ([value, former]);
-    const members = h('ul');
-    const build = () => fill(members, names.slice(0, MEMBERS_MAX).map((key) => h('li', part(now?.[key], then?.[key], key, `${at}/${key}`))),
-      names.length > MEMBERS_MAX && h('li', `… ${names.length - MEMBERS_MAX} more`));
-    const usual = at.split('/').length < 4;
-    const open = folded.get(at) ?? usual;
+  function part(text, former, label, at, depth) {
+    const found = members(text);
+    if (!found) return leaf(text, former, label);
+    const { isArray, list: { length } } = found;
+    const items = h('ul');
+    const build = () => {
+      const [now, then, end] = [identified(found.list), identified(members(former ?? '')?.list), lengths.get(at) ?? MEMBERS_STEP];
+      const more = () => {
+        lengths.set(at, 2 * end);
+        build();
+      };
+      fill(items, [...now].slice(0, end).map(([id, member]) =>
+        h('li', part(member.text, then.get(id)?.text, [h('b', member.name || '""'), ': '], at + id, depth + 1))),
+      length > end && h('li', h('button', { type: 'button', onclick: more }, `Show ${count(Math.min(end, length - end))} more of ${count(length)}`)));
+    };
+    const usual = depth < OPEN_DEPTH;
+    const open = opened.get(at) ?? usual;
     if (open) build();
     return h('details', { open, ontoggle: (event) => {
       const target = /** @type {HTMLDetailsElement} */ (event.target);
-      if (target.open === usual) folded.delete(at);
-      else folded.set(at, target.open);
-      if (target.open && !members.firstChild) build();
-    } }, h('summary', { 'data-at': at || '/' }, label, Array.isArray(value) ? `[${names.length}]` : `{${names.length}}`), members);
+      if (target.open === usual) opened.delete(at);
+      else opened.set(at, target.open);
+      if (target.open && !items.firstChild) build();
+    } }, h('summary', { 'data-at': at }, label, isArray ? `[${length}]` : `{${length}}`), items);
   }
 
   return { element, show };
