@@ -10,16 +10,13 @@ use crate::session::credentials::external::check_issuer;
 use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::refusal;
-use crate::session::request::reads::configure::{
-    asked_by, await_connected_sessions, configure, not_proposed,
-};
+use crate::session::request::reads::configure::{asked_by, await_connected_sessions, configure};
 use crate::session::request::reads::{Reader, refused};
-use quorate_domain::command::{ChangeSecurity, Command, RecordAudit};
+use quorate_domain::command::{ChangeSecurity, Command};
 use quorate_domain::id::Index;
 use quorate_domain::limits;
 use quorate_domain::machine::Machine;
 use quorate_domain::outcome::{Outcome, Rejection};
-use quorate_domain::security::audit::{AuditAct, AuditNote};
 use quorate_domain::security::identity::Identity;
 use quorate_domain::security::permission::{GlobalPermission, PathPermission};
 use quorate_domain::security::revisions::{Revision, VersionedStore};
@@ -488,36 +485,6 @@ pub(super) async fn apply(
     };
     Box::pin(self::change(context, reader, &change, patience)).await?;
     Ok(Answer::Configured)
-}
-
-/// Records a change of the members before it is made.
-pub(super) async fn record(
-    context: &Arc<GatewayContext>,
-    reader: &Reader,
-    text: &str,
-    patience: Duration,
-) -> Result<(), Answer> {
-    record_as(context, reader, AuditAct::Members, text, patience).await
-}
-
-/// Records an act of the reader before it is carried out.
-pub(super) async fn record_as(
-    context: &Arc<GatewayContext>,
-    reader: &Reader,
-    act: AuditAct,
-    text: &str,
-    patience: Duration,
-) -> Result<(), Answer> {
-    let note = AuditNote {
-        act,
-        principal: reader.principal.to_string(),
-        address: reader.address.to_string(),
-        text: text.to_owned(),
-        count: 1,
-    };
-    let command = Command::RecordAudit(RecordAudit { notes: vec![note] });
-    let recorded = context.replication.propose(&command, patience).await;
-    recorded.map(drop).map_err(not_proposed)
 }
 
 /// Records after a number. Without one it waits as long as the request asks for, at most `patience`, and not while the

@@ -1,17 +1,18 @@
-//! Member operations: remove, transfer leadership, drain. Each is recorded in the audit trail before it starts.
+//! Member operations: remove, transfer leadership, drain.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::audited::AuditedAct;
 use crate::context::GatewayContext;
 use crate::drain::drain_member;
 use crate::session::request::reads::configure::{asked_by, check_again, configure, configured};
 use crate::session::request::reads::{Reader, refused};
-use crate::session::request::security;
 use quorate_domain::command::{Command, SetMemberRole};
 use quorate_domain::id::NodeId;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::members::MemberRole;
+use quorate_domain::security::audit::AuditAct;
 use quorate_domain::security::permission::GlobalPermission;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
@@ -27,11 +28,11 @@ pub(in crate::session::request) async fn remove(
 ) -> Result<Answer, Answer> {
     let (node, asked_by) = (member(&view, name)?, asked_by(reader));
     drop(view);
-    security::record(context, reader, &format!("remove {name}"), patience).await?;
+    let text = format!("remove {name}");
+    let act = AuditedAct::request(context, reader, AuditAct::Members, text, patience).await?;
     let role = Some(MemberRole::Leaving);
     let command = Command::SetMemberRole(SetMemberRole { node, role, asked_by });
-    let (outcome, _) = configure(context, reader, &command, patience).await?;
-    configured(outcome)
+    act.run(async { configured(configure(context, reader, &command, patience).await?.0) }).await
 }
 
 /// Transfers leadership to the member `to`, or to any other if that is `None`.
@@ -45,10 +46,7 @@ pub(in crate::session::request) async fn transfer(
     let node = to.map(|name| member(&view, name)).transpose()?;
     drop(view);
     let text = format!("transfer leadership to {}", to.unwrap_or("any other"));
-    security::record(context, reader, &text, patience).await?;
-    check_again(context, reader, GlobalPermission::ControlServer)?;
-    // The answer has to arrive before the client gives up.
-    let moved = context.replication.hand_over(node, patience.mul_f32(0.9)).await;
+    let act = AuditedAct::request(context, reader, AuditAct::Members, text, patience).await?;
     let refusal = |error: TransferError| {
         let code = match error {
             TransferError::Deadline => ErrorCode::Deadline,
@@ -58,7 +56,13 @@ pub(in crate::session::request) async fn transfer(
         };
         refused(code, &error.to_string(), None)
     };
-    moved.map(|()| Answer::Configured).map_err(refusal)
+    act.run(async {
+        check_again(context, reader, GlobalPermission::ControlServer)?;
+        // The answer has to arrive before the client gives up.
+        let moved = context.replication.hand_over(node, patience.mul_f32(0.9)).await;
+        moved.map(|()| Answer::Configured).map_err(refusal)
+    })
+    .await
 }
 
 /// Has a member hand its sessions over and stop.
@@ -71,9 +75,13 @@ pub(in crate::session::request) async fn drain(
 ) -> Result<Answer, Answer> {
     let node = member(&view, name)?;
     drop(view);
-    security::record(context, reader, &format!("drain {name}"), patience).await?;
-    check_again(context, reader, GlobalPermission::ControlServer)?;
-    drain_member(context, reader.session, node, patience).await
+    let text = format!("drain {name}");
+    let act = AuditedAct::request(context, reader, AuditAct::Members, text, patience).await?;
+    act.run(async {
+        check_again(context, reader, GlobalPermission::ControlServer)?;
+        drain_member(context, reader.session, node, patience).await
+    })
+    .await
 }
 
 fn member(view: &Machine, name: &str) -> Result<NodeId, Answer> {

@@ -1,5 +1,6 @@
 //! The cluster as operators see it and change it.
 
+mod audited;
 pub(super) mod backup_record;
 pub(crate) mod backups;
 pub(super) mod membership;

@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use self::transfer::{PartRequest, Transfer};
+use super::audited::AuditedAct;
 use crate::context::GatewayContext;
 use crate::log::Log;
 use crate::session::refusal::{self, RETRY_MS};
 use crate::session::request::reads::{Reader, refused};
-use crate::session::request::security;
 use quorate_domain::id::SessionId;
 use quorate_domain::security::audit::AuditAct;
 use quorate_protocol::ErrorCode;
@@ -46,21 +46,26 @@ pub(in crate::session::request) async fn begin(
         refused(code, &error.to_string(), Some(retry_ms))
     })?;
     let text = format!("download a backup from {}", replication.member().name);
-    security::record_as(context, reader, AuditAct::Backup, &text, patience).await?;
-
-    let source = context.supervisor.blocking("backup source", move || replication.backup_source());
-    let source = source.await.map_err(not_ready)?;
-    let mut source = source.ok_or_else(|| not_ready("the node is installing a snapshot"))?;
-    source.add_recent_messages(&context.replication).await;
-    if source.lacks_messages() {
-        let text = "no reachable node has the newest messages for persistent MQTT sessions; retry, or back up a data directory";
-        return Err(refused(ErrorCode::NotReady, text, Some(SLOT_RETRY_MS)));
-    }
-    let (summary, state) = (source.summary(), context.hold(Log::Cluster, source.machine().clone()));
-    let parts = source.into_parts(&context.supervisor).map_err(not_ready)?;
-    let transfer = Transfer { session: reader.session, state, parts, requests };
-    context.supervisor.spawn_until_stop("backup transfer", transfer.run(Arc::clone(context)));
-    Ok(Answer::BackupBegun(summary))
+    let act = AuditedAct::request(context, reader, AuditAct::Backup, text, patience).await?;
+    // Only the client knows whether a download that has begun succeeds.
+    let begun = async {
+        let source =
+            context.supervisor.blocking("backup source", move || replication.backup_source());
+        let source = source.await.map_err(not_ready)?;
+        let mut source = source.ok_or_else(|| not_ready("the node is installing a snapshot"))?;
+        source.add_recent_messages(&context.replication).await;
+        if source.lacks_messages() {
+            let text = "no reachable node has the newest messages for persistent MQTT sessions; retry, or back up a data directory";
+            return Err(refused(ErrorCode::NotReady, text, Some(SLOT_RETRY_MS)));
+        }
+        let (summary, state) =
+            (source.summary(), context.hold(Log::Cluster, source.machine().clone()));
+        let parts = source.into_parts(&context.supervisor).map_err(not_ready)?;
+        let transfer = Transfer { session: reader.session, state, parts, requests };
+        context.supervisor.spawn_until_stop("backup transfer", transfer.run(Arc::clone(context)));
+        Ok(Answer::BackupBegun(summary))
+    };
+    begun.await.inspect_err(|refusal| act.conclude(refusal))
 }
 
 /// The next part of the session's backup, or the previous part once more.
