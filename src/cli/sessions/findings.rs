@@ -40,7 +40,8 @@ struct Activity {
 
 #[derive(Deserialize)]
 struct Connection {
-    refusal: Option<Refusal>,
+    #[serde(default)]
+    refusals: Vec<Refusal>,
 }
 
 #[derive(Deserialize)]
@@ -57,7 +58,8 @@ pub(super) async fn of(client: &Client, session: SessionId) -> anyhow::Result<Ve
     for report in client.session_activity(session).await? {
         // A member that has not answered has no text.
         let activity = serde_json::from_str::<Activity>(&report).ok();
-        if let Some(Refusal { at_ms, text }) = activity.and_then(|it| it.connection?.refusal) {
+        let connection = activity.and_then(|it| it.connection);
+        for Refusal { at_ms, text } in connection.into_iter().flat_map(|it| it.refusals) {
             found.push(format!("refused at {}: {text}", wall_time_text(at_ms)));
         }
     }
@@ -96,6 +98,9 @@ impl Subscription {
         }
         let &Topics { matching, readable, is_cut } = self.topics.as_ref()?;
         match matching.saturating_sub(readable.unwrap_or(matching)) {
+            0 if self.access.as_deref() == Some("some") => {
+                Some(format!("the client lacks READ_TOPIC for a part of what {filter} can match"))
+            }
             0 if matching == 0 && !is_cut => Some(format!(
                 "no stored topic that you may read matches {filter}; check the spelling, and write a branch as ?path/"
             )),

@@ -2,10 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
-use super::shortened;
+use super::refusals::{Refusals, rules_version};
 use crate::context::GatewayContext;
 use quorate_domain::id::SessionId;
 
@@ -46,30 +45,7 @@ pub struct Activity {
     pub messages_received: Tally,
     /// MQTT messages that the client has not acknowledged.
     pub in_flight: Tally,
-    refusal: Mutex<Option<Box<LastRefusal>>>,
-}
-
-#[derive(Debug)]
-struct LastRefusal {
-    at_ms: u64,
-    text: Box<str>,
-}
-
-impl Activity {
-    pub(crate) fn note_refusal(&self, text: &str, at_ms: u64) {
-        *self.refusal() = Some(Box::new(LastRefusal { at_ms, text: shortened(text).into() }));
-    }
-
-    fn refusal(&self) -> MutexGuard<'_, Option<Box<LastRefusal>>> {
-        self.refusal.lock()
-    }
-}
-
-/// Remembers the newest refusal of a connection. A refused subscription leaves no other trace in its session.
-pub fn note_refusal(context: &GatewayContext, session: SessionId, text: &str) {
-    if let Some((_, outbox)) = context.registry.outbox_of(session) {
-        outbox.activity.note_refusal(text, context.clock.wall_ms());
-    }
+    pub(crate) refusals: Refusals,
 }
 
 /// The figures of a session's connection; null if it is not connected to this node.
@@ -77,8 +53,7 @@ pub(crate) fn report(context: &GatewayContext, session: SessionId) -> Value {
     let Some((epoch, outbox)) = context.registry.outbox_of(session) else { return Value::Null };
     let activity = &outbox.activity;
     let waiting = outbox.lock().waiting_events();
-    let refusal =
-        activity.refusal().as_ref().map(|it| json!({ "at_ms": it.at_ms, "text": &*it.text }));
+    let refusals = activity.refusals.to_json(rules_version(context));
     json!({
         "epoch": epoch,
         "uptime_ms": context.uptime.now_us() / 1_000,
@@ -88,6 +63,7 @@ pub(crate) fn report(context: &GatewayContext, session: SessionId) -> Value {
         "messages_received": activity.messages_received.get(),
         "in_flight": activity.in_flight.get(),
         "waiting_events": waiting,
-        "refusal": refusal,
+        "refusal": refusals.last(),
+        "refusals": refusals,
     })
 }

@@ -26,6 +26,8 @@ pub(crate) struct Disconnection {
     pub(crate) address: Arc<str>,
     pub(crate) at_ms: u64,
     pub(crate) reason: String,
+    /// The last refusal on the connection, which is often why its client has left.
+    pub(crate) refusal: Option<Box<str>>,
 }
 
 /// A client with an identifier is recognized across its sessions. Different principals may use the same identifier.
@@ -106,6 +108,7 @@ impl Disconnection {
             "address": &*self.address,
             "at_ms": self.at_ms,
             "reason": self.reason,
+            "refusal": self.refusal.as_deref(),
             "count": count,
         })
     }
@@ -171,6 +174,7 @@ mod tests {
             principal: "ann".into(),
             address: "192.0.2.1".into(),
             at_ms: 0,
+            refusal: None,
             reason: format!("a{}", "é".repeat(KEPT_TEXT_BYTES_MAX)),
         }
     }

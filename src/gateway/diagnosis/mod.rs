@@ -7,6 +7,7 @@ pub mod activity;
 pub(crate) mod closed_rules;
 pub(crate) mod disconnections;
 pub(crate) mod explanation;
+pub mod refusals;
 pub(crate) mod remotes;
 pub(crate) mod search;
 mod subscriptions;

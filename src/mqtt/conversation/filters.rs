@@ -17,7 +17,7 @@ use quorate_domain::command::{Command, Subscribe};
 use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
 use quorate_domain::security::rights::group_of;
-use quorate_gateway::diagnosis::activity::note_refusal;
+use quorate_gateway::diagnosis::refusals::{note_grant, note_refusal};
 
 /// Filters of a packet whose commands are sent together. The next ones follow when these have been answered.
 const FILTERS_PER_STEP: usize = 512;
@@ -220,7 +220,12 @@ impl Conversation {
                 | FilterPurpose::Join(filter, _)
                 | FilterPurpose::Work(filter, _) => {
                     let text = format!("subscription to {filter:.128}: {}", refusal.text);
-                    note_refusal(self.incoming.context(), self.incoming.session(), &text);
+                    note_refusal(
+                        self.incoming.context(),
+                        self.incoming.session(),
+                        Some(filter),
+                        &text,
+                    );
                     refusal.of_limit_at(filter)
                 }
                 _ => refusal,
@@ -232,6 +237,12 @@ impl Conversation {
         });
         if let (FilterPurpose::Subscribe(filter, ..), Ok(())) = (&purpose, &result) {
             self.report_unreadable(filter);
+        }
+        if let FilterPurpose::Subscribe(filter, ..) | FilterPurpose::Work(filter, _) = &purpose
+            && result.is_ok()
+            && self.incoming.has_refused_filter()
+        {
+            note_grant(self.incoming.context(), self.incoming.session(), filter);
         }
         let FilterAnswers { reasons, joins, .. } = &mut self.filters;
         match (purpose, result) {

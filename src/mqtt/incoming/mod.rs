@@ -112,6 +112,10 @@ impl Incoming {
         }
     }
 
+    pub(super) fn has_refused_filter(&self) -> bool {
+        self.has_reported_filter
+    }
+
     pub(super) fn log_refusal(&self, text: &str) {
         self.refusal_log.write(
             &self.context,

@@ -53,6 +53,7 @@ impl Session {
                 address: Arc::clone(&self.address),
                 at_ms: self.context.clock.wall_ms(),
                 reason: reason.unwrap_or_else(|| self.reason_for(&end)),
+                refusal: self.activity().refusals.last_text(),
             });
         }
         self.events.subscriber.leave();

@@ -42,6 +42,7 @@ use self::unanswered_work::UnansweredWork;
 use crate::context::admission::ConnectionSlot;
 use crate::context::{FETCHES_UNSENT_MAX, GatewayContext, READS_MAX};
 use crate::diagnosis::activity::Activity;
+use crate::diagnosis::refusals::note_refusal;
 use crate::session::calls::reminders::Reminders;
 use crate::session::local_log::{LocalPart, SessionCommands};
 use crate::session::open::ClientAddress;
@@ -362,7 +363,7 @@ impl Session {
             && let Reply::Refused { code, text } = &**reply
             && *code == ErrorCode::PermissionDenied.number()
         {
-            self.activity().note_refusal(text, self.context.clock.wall_ms());
+            note_refusal(&self.context, self.session, None, text);
         }
     }
 
