@@ -34,6 +34,8 @@ export interface Options {
   silenceTimeout?: number;
   /** Opens a new session, with the same subscriptions and handlers, after an expiry or a restore. Default: true. */
   renewSession?: boolean;
+  /** Values of the type json are read and written as their exact text, so that no number is rounded. Default: false. */
+  jsonText?: boolean;
   /** The default `timeout` of calls, in milliseconds. Default: 30,000. */
   timeout?: number;
   /** Milliseconds until `connect` fails. Default: 30,000. */

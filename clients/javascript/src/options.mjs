@@ -7,7 +7,7 @@ const WRITE_OPTIONS = ['idempotencyKey', 'timeout'];
 const CONDITION_OPTIONS = ['ifVersion', 'ifValue', 'condition', 'lock'];
 
 const OPTIONS = {
-  connect: [...LOGIN_OPTIONS, ...TIME_OPTIONS, 'properties', 'renewSession', 'WebSocket'],
+  connect: [...LOGIN_OPTIONS, ...TIME_OPTIONS, 'properties', 'renewSession', 'jsonText', 'WebSocket'],
   reauthenticate: LOGIN_OPTIONS,
   select: ['scope', 'select', 'timeout'],
   set: [...WRITE_OPTIONS, ...CONDITION_OPTIONS, 'type', 'create', 'properties', 'ifMissing'],
@@ -45,7 +45,7 @@ const OPTIONS = {
 /** @param {string} name @param {unknown} value @returns {string | undefined} what the value should be instead */
 function expectedOf(name, value) {
   if ([...TIME_OPTIONS, 'delay'].includes(name) && !(typeof value === 'number' && value >= 0)) return 'a number of milliseconds';
-  if (['create', 'ifMissing', 'renewSession'].includes(name) && typeof value !== 'boolean') return 'true or false';
+  if (['create', 'ifMissing', 'renewSession', 'jsonText'].includes(name) && typeof value !== 'boolean') return 'true or false';
   if (name === 'time' && !Number.isFinite(value?.valueOf())) return 'a valid Date, or milliseconds since 1970';
   return undefined;
 }

@@ -28,7 +28,7 @@ function valueBytes(command) {
   const { command: wrapped, value } = Object(Object.values(command)[0]);
   if (wrapped) return valueBytes(wrapped);
   if (value?.binary) return Math.floor((value.binary.replace(/==?$/, '').length * 3) / 4);
-  return new Blob([value?.string ?? JSON.stringify(value?.json ?? null)]).size;
+  return new Blob([value?.string ?? value?.json_text ?? JSON.stringify(value?.json ?? null)]).size;
 }
 
 /** `JSON.stringify` would turn these into `{}`, or lose their bytes. */
@@ -62,11 +62,18 @@ const MISFITS = {
   binary: (value) => typeOf(value) !== 'binary' && 'pass a Uint8Array, for example from a TextEncoder',
 };
 
-/** Throws unless the value fits the type. @param {Api.TopicType} type @param {unknown} value @param {string} path @returns {Wire.Typed} */
-export function encode(type, value, path) {
+/**
+ * Throws unless the value fits the type.
+ * @param {Api.TopicType} type @param {unknown} value @param {string} path @param {boolean} [jsonText] @returns {Wire.Typed}
+ */
+export function encode(type, value, path, jsonText) {
   if (!Object.hasOwn(MISFITS, type)) throw new TypeError(`${path}: "${type}" is no type; the types are ${Object.keys(MISFITS).join(', ')}`);
   if (value === undefined) throw new TypeError(`${path}: the value is undefined; pass null if that is meant`);
   if (value === null) return { [type]: null };
+  if (jsonText && type === 'json') {
+    if (MISFITS.string(value)) throw new TypeError(`${path}: with the option jsonText, a value of the type json is its text; pass a string of JSON`);
+    return { json_text: value };
+  }
   const remedy = MISFITS[type](value);
   if (remedy) throw new TypeError(`${path}: the value does not fit the type ${type}: ${remedy}`);
   if (type === 'binary') {

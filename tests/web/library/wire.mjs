@@ -82,3 +82,19 @@ test('a session is renewed after a restore, at lower positions', async (t) => {
     assert.equal((await renewed).previous, '0000000000001122');
   }
 });
+
+test('with jsonText, an older node fails only the reads of JSON values', async (t) => {
+  const { link, session } = await subscribed(t, { jsonText: true });
+  const read = async (answer) => {
+    const reading = session.read('any');
+    link.send({ r: (await link.lines.next('a read')).r, reply: { index: '1.0', answer } });
+    return reading;
+  };
+  const parsed = { type: 'json', value: 1 };
+  const answers = [{ rows: { rows: [parsed] } }, { history: { type: 'json', values: [parsed] } }, { time_series: { type: 'json', events: [parsed] } },
+    { jobs: [parsed] }, { listed_jobs: [parsed] }, { response: { json: 1 } }];
+  for (const answer of answers) await assert.rejects(read(answer), { code: 514, message: /too old/ });
+  const rows = [{ type: 'json' }, { type: 'int64', value: 1 }];
+  assert.deepEqual(await read({ rows: { rows } }), { rows });
+  assert.deepEqual(await read({ usage: { json: [1] } }), { json: [1] });
+});

@@ -186,7 +186,7 @@ declare global {
     }
 
     /** A value under the name of its type. */
-    type Typed = Partial<Record<Api.TopicType, unknown>>;
+    type Typed = Partial<Record<Api.TopicType | 'json_text', unknown>>;
 
     interface Request {
       path: string;
@@ -269,7 +269,7 @@ declare global {
     /** `isRead`: a loop receives the event too. */
     type Notify = (event: Api.Event, isRead: boolean) => void;
     /** The topic that a condition tests. */
-    type Subject = { path: string; type: Api.TopicType };
+    type Subject = { path: string; type: Api.TopicType; jsonText: boolean };
     type Failure = Api.Error & Wire.Rejection & { isFinal?: boolean };
     type Options = Api.Options & { WebSocket: SocketClass; timeout: number; renewSession: boolean; mayProbe: boolean };
     type SocketClass = new (url: string, protocols: string[]) => Socket;

@@ -19,6 +19,7 @@ const RENEWABLE = [...ENDED, 225];
 
 /** Features of a hello: the client answers calls, skips unknown values, and reads idle heartbeats and pieces. */
 const FEATURES = 8 + 32 + 64 + 512;
+const JSON_TEXT = 2048;
 const TEXT_DELTAS = 256;
 
 export class Channel {
@@ -56,6 +57,7 @@ export class Channel {
   /** @param {string[]} urls @param {Own.Options} options @param {Own.Notify} notify receives the session's events */
   constructor(urls, options, notify) {
     this.#options = options;
+    this.jsonText = Boolean(options.jsonText);
     this.search = new Search(this, urls, options);
     this.subscriptions = new Subscriptions(this, notify);
     this.#deliveries = this.subscriptions.deliveries;
@@ -274,7 +276,7 @@ export class Channel {
   /** @param {Own.Resume} [resume] */
   #hello(resume) {
     const { properties = {}, reconnectTimeout, silenceTimeout, heartbeat } = this.#options;
-    const features = FEATURES + (this.#wantsDeltas ? TEXT_DELTAS : 0);
+    const features = FEATURES + (this.#wantsDeltas ? TEXT_DELTAS : 0) + (this.jsonText ? JSON_TEXT : 0);
     const wishes = { features, properties, reconnect_timeout_ms: reconnectTimeout, silence_ms: silenceTimeout, beat_ms: heartbeat };
     return { version: 1, client: 'js/0.1', ...wishes, ...(resume ? { resume } : { credentials: this.login.credentials }) };
   }

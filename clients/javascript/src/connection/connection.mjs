@@ -11,15 +11,15 @@ const LOOKUP_MS = 30_000;
 const KEEPALIVE_MS = 1_000;
 const KEEPALIVE_LENGTH = 8 * 1024;
 
-/** @type {(text: string) => Wire.Line} */
-function parse(text) {
+/** @type {(text: string, jsonText: boolean) => Wire.Line} */
+function parse(text, jsonText) {
   const line = JSON.parse(text);
   if (line.initial?.request > Number.MAX_SAFE_INTEGER) {
     // A number does not keep all digits.
     line.initial.request = BigInt(/** @type {string[]} */ (/"request":"?(\d+)/.exec(text))[1]);
   }
   line.length = text.length;
-  if (line.v !== undefined) line.bytes = baseOf(text);
+  if (line.v !== undefined) line.bytes = baseOf(text, jsonText);
   return line;
 }
 
@@ -63,9 +63,11 @@ export class Connection {
   limits = { in_flight_max: 0, reads_max: 0, beat_ms: 0, reconnect_timeout_ms: 0 };
   /** @type {Own.Socket | undefined} */
   #socket;
+  #jsonText;
 
-  /** @param {string} url @param {Own.SocketClass} Socket @param {() => boolean} isNeeded */
-  constructor(url, Socket, isNeeded) {
+  /** @param {string} url @param {Own.SocketClass} Socket @param {() => boolean} isNeeded @param {boolean} jsonText */
+  constructor(url, Socket, isNeeded, jsonText) {
+    this.#jsonText = jsonText;
     this.url = url;
     /** @type {Promise<void>} */
     this.opened = new Promise((resolve, reject) => {
@@ -105,7 +107,7 @@ export class Connection {
       const texts = data.split('\n');
       texts[0] = this.partial + texts[0];
       this.partial = texts.pop() ?? '';
-      for (const text of texts) if (text) this.lines.push(parse(text));
+      for (const text of texts) if (text) this.lines.push(parse(text, this.#jsonText));
       this.reason = this.lines.at(-1)?.close;
       this.pump();
     } catch (error) {

@@ -1,6 +1,7 @@
 // Reads: queries, their deadlines, and sending them again.
 
 import { QuorateError, TRANSIENT } from '../errors.mjs';
+import { answerAsText } from '../json_text.mjs';
 import { indexOf } from '../positions.mjs';
 import { DELAY_MS_MAX, abortable, sleep, within } from '../time.mjs';
 import { checked } from '../values.mjs';
@@ -20,6 +21,7 @@ export class Reads {
   /** @param {Own.Channel} channel @param {number} timeout */
   constructor(channel, timeout) {
     this.timeout = timeout;
+    this.jsonText = channel.jsonText;
     this.#channel = channel;
   }
 
@@ -49,6 +51,7 @@ export class Reads {
     });
     if (!reply) throw new QuorateError(506);
     const { index, answer } = reply;
+    if (this.jsonText) answerAsText(answer);
     return { index, content: /** @type {any} */ (typeof answer === 'string' ? answer : Object.values(answer)[0]) };
   }
 

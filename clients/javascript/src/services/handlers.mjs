@@ -1,12 +1,18 @@
 // Calls of the node: passes requests and notifications of missing topics to the program's handlers.
 
 import { QuorateError, Rejection, about, reasonOf } from '../errors.mjs';
+import { typedAsText } from '../json_text.mjs';
 import { VALUE_BYTES_MAX, checked, encode, typeOf, untyped } from '../values.mjs';
 
-/** A node ends the session for a reply that it cannot read. @param {string} path @param {any} value @param {Api.TopicType} [type] */
-function replyOf(path, value = null, type = typeOf(value)) {
-  const encoded = encode(type, value, path);
-  if (new Blob([type === 'json' ? JSON.stringify(value) : value]).size > VALUE_BYTES_MAX) {
+/**
+ * A node ends the session for a reply that it cannot read.
+ * @param {string} path @param {boolean} jsonText @param {any} value @param {Api.TopicType} [type]
+ */
+function replyOf(path, jsonText, value = null, type = typeOf(value)) {
+  const encoded = encode(type, value, path, jsonText);
+  // Parsing throws for a text that is not JSON.
+  if ('json_text' in encoded) JSON.parse(value);
+  if (new Blob(['json' in encoded ? JSON.stringify(value) : value]).size > VALUE_BYTES_MAX) {
     throw new RangeError(`the handler's reply is over the limit of ${VALUE_BYTES_MAX} bytes`);
   }
   return encoded;
@@ -70,9 +76,10 @@ export class Handlers {
   async #serve({ path, value: typed, sender, properties = {}, handler }) {
     const receiver = handler === undefined ? this.#nearest(path) : this.#receivers.requests.get(handler);
     if (!receiver) return undefined;
-    const { type, value } = untyped(typed);
+    const { jsonText } = this.#channel;
+    const { type, value } = untyped(jsonText ? typedAsText(typed) : typed);
     if (receiver.type && receiver.type !== type) return { wrong_type: `${path} takes ${receiver.type} values, not ${type}` };
-    return { value: replyOf(path, await receiver.receive(value, { path, type, sender, properties }), receiver.replyType) };
+    return { value: replyOf(path, jsonText, await receiver.receive(value, { path, type, sender, properties }), receiver.replyType) };
   }
 
   /** @param {string} path */

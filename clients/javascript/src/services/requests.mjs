@@ -10,7 +10,7 @@ const SENT_TOGETHER = 32;
 /** @type {(reads: Own.Reads, ...given: Own.Given<'request'>) => Own.Result<'request'>} */
 export async function sendRequest(reads, path, value, options = {}) {
   const { type = typeOf(value), timeout = reads.timeout, session, spread } = options;
-  const query = { request: { path, value: encode(type, value ?? null, path), session, spread } };
+  const query = { request: { path, value: encode(type, value ?? null, path, reads.jsonText), session, spread } };
   const deadline = performance.now() + timeout;
   const left = () => Math.max(Math.ceil(deadline - performance.now()), 1);
   for (;;) {
@@ -29,7 +29,7 @@ export async function sendRequest(reads, path, value, options = {}) {
 /** @type {(reads: Own.Reads, ...given: Own.Given<'requestAll'>) => Own.Result<'requestAll'>} */
 export async function sendRequests(reads, filter, path, value, options) {
   // A value that does not fit is the caller's mistake, not an error of each recipient.
-  encode(options?.type ?? typeOf(value), value ?? null, path);
+  encode(options?.type ?? typeOf(value), value ?? null, path, reads.jsonText);
   /** @type {{ sessions?: string[] }} */
   const { sessions = [] } = await reads.read({ recipients: { path, filter } });
   /** @type {Awaited<ReturnType<Api.Session['requestAll']>>} */

@@ -38,14 +38,17 @@ function combined(operator, operands) {
 
 /** @param {string} name @param {any} operand @param {string | undefined} pointer @param {Own.Subject} subject */
 function testOf(name, operand, pointer, subject) {
-  const { path, type } = subject;
+  const { path, type, jsonText } = subject;
   if (name === 'lock' && typeof operand?.sequence !== 'string') {
     throw new TypeError(`${path}: the lock was not acquired; await lock(), and check the result of tryLock()`);
   }
   if (OPERATORS.includes(name) && operand !== undefined) {
     const operator = name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
     // A `json` node compares only within JSON topics, and the topic may have another type than the value.
-    if (pointer === undefined && (type !== 'json' || name !== 'is')) return [{ value: { operator, value: encode(type, operand, path) } }];
+    // Only a `value` node takes JSON as text.
+    if (pointer === undefined && (type !== 'json' || name !== 'is' || jsonText)) {
+      return [{ value: { operator, value: encode(type, operand, path, jsonText) } }];
+    }
     return [{ json: { conditions: [{ pointer: pointer ?? '', operator, value: encode('json', operand, path).json }] } }];
   }
   if (name === 'missing' && operand === true) return [pointer === undefined ? 'no_topic' : { json: { conditions: [{ pointer }] } }];

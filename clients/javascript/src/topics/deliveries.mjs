@@ -1,5 +1,6 @@
 // The event stream: `docs/reference/protocol.md`, §6 to §8.
 
+import { leadingJson } from '../json_text.mjs';
 import { higher, indexOf, lower, rank } from '../positions.mjs';
 import { decode } from '../values.mjs';
 import { applyDelta } from './deltas.mjs';
@@ -48,10 +49,12 @@ export class Deliveries {
   /** While a renewed session receives its initial values: the callbacks that wait for them. @type {(() => void)[] | undefined} */
   #restoring;
   #emit;
+  #jsonText;
 
-  /** @param {Own.Emit} emit */
-  constructor(emit) {
+  /** @param {Own.Emit} emit @param {boolean} jsonText */
+  constructor(emit, jsonText) {
     this.#emit = emit;
+    this.#jsonText = jsonText;
   }
 
   /** For a hello; true until the next line is taken. */
@@ -244,7 +247,8 @@ export class Deliveries {
   #value(topic, position, line, initial) {
     const { v, bytes, h: headers, transient = false } = line;
     const { path, topicType, properties } = topic.introduction;
-    const [value, version] = [decode(topicType, v), indexOf(position)];
+    const value = this.#jsonText && topicType === 'json' ? leadingJson(/** @type {Uint8Array} */ (bytes)) : decode(topicType, v);
+    const version = indexOf(position);
     /** @type {Own.Topic['newest']} */
     const event = { type: 'value', path, value, version, position, initial, transient, headers };
     topic.until = position;

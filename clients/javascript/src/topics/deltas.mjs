@@ -6,10 +6,13 @@ const VALUE_KEY = ',"v":';
 const utf8Encoder = new TextEncoder();
 const utf8Decoder = new TextDecoder();
 
-/** The bytes that the next delta may refer to. A substring would keep the whole message in memory. @param {string} line */
-export function baseOf(line) {
+/**
+ * The bytes that the next delta may refer to. A substring would keep the whole message in memory.
+ * @param {string} line @param {boolean} keepsShort whether the caller needs the bytes of a value that is too short to be a base
+ */
+export function baseOf(line, keepsShort) {
   const start = line.indexOf(VALUE_KEY) + VALUE_KEY.length;
-  return line.length - start < BASE_LENGTH_MIN ? undefined : utf8Encoder.encode(line.slice(start));
+  return line.length - start < BASE_LENGTH_MIN && !keepsShort ? undefined : utf8Encoder.encode(line.slice(start));
 }
 
 /** The new value and its bytes, or undefined if the delta does not fit. @param {Uint8Array} base @param {Wire.Delta} delta */

@@ -14,7 +14,6 @@ const EVENT_BYTES = 100;
 export const SELECTION_REMEDIES = { 208: 'a session can have 1,024 subscriptions, so use a wider selector, a selector set or a second client' };
 
 export class Subscriptions {
-  deliveries = new Deliveries((event, topic, cost) => this.#dispatch(event, topic, cost));
   #backlog;
   #isProceeding = false;
   #routes = new Routes();
@@ -33,6 +32,7 @@ export class Subscriptions {
   constructor(channel, notify) {
     this.#channel = channel;
     this.#notify = notify;
+    this.deliveries = new Deliveries((event, topic, cost) => this.#dispatch(event, topic, cost), channel.jsonText);
     this.#backlog = new Backlog(channel);
   }
 

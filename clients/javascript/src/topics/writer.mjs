@@ -12,10 +12,12 @@ const ADD_FIRST = 'add the topic first';
 
 export class Writer {
   #commands;
+  #jsonText;
 
   /** @param {Own.Channel} channel */
-  constructor({ commands }) {
+  constructor({ commands, jsonText }) {
     this.#commands = commands;
+    this.#jsonText = jsonText;
   }
 
   /** @param {Wire.Command} command @param {Api.WriteOptions} options */
@@ -27,8 +29,9 @@ export class Writer {
   async set(path, value, options = {}) {
     const { type = typeOf(value), ifMissing, properties } = options;
     const { create = !('ifVersion' in options || 'ifValue' in options) } = options;
-    const constraint = constraintOf(options, { path, type });
-    const command = { set_topic: { value: encode(type, value, path), path, constraint, add: create || ifMissing ? { properties } : undefined } };
+    const constraint = constraintOf(options, { path, type, jsonText: this.#jsonText });
+    const typed = encode(type, value, path, this.#jsonText);
+    const command = { set_topic: { value: typed, path, constraint, add: create || ifMissing ? { properties } : undefined } };
     const remedy = command.set_topic.add ? ADD_FIRST : `${ADD_FIRST}, or pass create: true`;
     const { index, unchanged, reply } = await about(path, this.command(command, options), { 301: remedy });
     return { version: unchanged ? undefined : index, created: reply?.topic?.created ?? false };
@@ -37,7 +40,7 @@ export class Writer {
   /** @type {Api.Session['patch']} */
   async patch(path, operations, options = {}) {
     if (!Array.isArray(operations)) throw new TypeError(`${path}: a patch is an array of operations, such as [{ op: 'remove', path: '/a' }]`);
-    const constraint = constraintOf(options, { path, type: 'json' });
+    const constraint = constraintOf(options, { path, type: 'json', jsonText: this.#jsonText });
     const command = { patch_topic: { path, patch: encode('json', operations, path).json, constraint } };
     const { index, unchanged } = await about(path, this.command(command, options), { 301: 'set the topic first' });
     return { version: unchanged ? undefined : index };
@@ -46,19 +49,20 @@ export class Writer {
   /** @type {Api.Session['publish']} */
   async publish(path, value, options = {}) {
     const { type = typeOf(value), headers } = options;
-    const { index } = await about(path, this.command({ publish: { value: encode(type, value, path), path, headers } }, options));
+    const { index } = await about(path, this.command({ publish: { value: encode(type, value, path, this.#jsonText), path, headers } }, options));
     return { position: index };
   }
 
   /** @type {Api.Session['append']} */
   async append(path, value, options = {}) {
     const { type = typeOf(value), time } = options;
-    return this.#writeEvent(path, { append_event: { value: encode(type, value, path), path, timestamp_ms: time?.valueOf() } }, options);
+    return this.#writeEvent(path, { append_event: { value: encode(type, value, path, this.#jsonText), path, timestamp_ms: time?.valueOf() } }, options);
   }
 
   /** @type {Api.Session['edit']} */
   async edit(path, id, value, options = {}) {
-    return this.#writeEvent(path, { edit_event: { value: encode(options.type ?? typeOf(value), value, path), path, original: id } }, options);
+    const { type = typeOf(value) } = options;
+    return this.#writeEvent(path, { edit_event: { value: encode(type, value, path, this.#jsonText), path, original: id } }, options);
   }
 
   /** @param {string} path @param {Wire.Command} command @param {Api.WriteOptions} options */
@@ -70,12 +74,12 @@ export class Writer {
 
   /** @type {Api.Session['transact']} */
   async transact(steps, options) {
-    return { version: (await this.command(transactionOf(steps), options)).index };
+    return { version: (await this.command(transactionOf(steps, this.#jsonText), options)).index };
   }
 
   /** @type {Api.Session['setWill']} */
   async setWill(path, value, { type = typeOf(value), delay = WILL_DELAY_MS, timeout } = {}) {
-    const will = { path, value: encode(type, value, path), delay_ms: Math.ceil(delay) };
+    const will = { path, value: encode(type, value, path, this.#jsonText), delay_ms: Math.ceil(delay) };
     await about(path, this.command({ set_will: { will } }, { timeout }), { 301: ADD_FIRST });
   }
 
