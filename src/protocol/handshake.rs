@@ -87,6 +87,8 @@ pub const TEXT_DELTAS: u32 = 1 << 8;
 pub const PIECES: u32 = 1 << 9;
 /// The client reads the flag *single* of values. Earlier native clients refuse a flag that they do not know.
 pub const SINGLE_MARKS: u32 = 1 << 10;
+/// A client of the JSON protocol reads the JSON values of answers and calls as strings, with the type `json_text`.
+pub const JSON_TEXT: u32 = 1 << 11;
 /// The client reads deltas, and keeps the newest value of every topic.
 pub const DELTAS: u32 = 1 << 1;
 

@@ -7,6 +7,8 @@ use minicbor::{Decode, Encode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::cause_of;
+use super::values::MISFIT;
 use crate::codec::cbor;
 use crate::command::ClientCommand;
 use crate::handshake::{Credentials, Hello, Resume, StartFrom};
@@ -89,11 +91,10 @@ impl JsonError {
 
     /// An error in a part of the line that begins after `offset` bytes.
     fn within_part(error: &serde_json::Error, offset: usize) -> Self {
-        let text = error.to_string();
-        let place = format!(" at line {} column {}", error.line(), error.column());
-        let text = text.strip_suffix(&place).unwrap_or(&text);
-        let text: String = without_value(text).chars().take(ERROR_TEXT_MAX).collect();
-        Self::new(text, offset + error.column())
+        let text: String = without_value(&cause_of(error)).chars().take(ERROR_TEXT_MAX).collect();
+        // People see the errors of the values that they have typed, but never the line around them.
+        let column = if text.starts_with(MISFIT) { 0 } else { offset + error.column() };
+        Self::new(text, column)
     }
 }
 
@@ -321,6 +322,25 @@ mod tests {
             assert!(!found.contains("hush"), "{found}");
         }
         assert_eq!(decode(b"{\xff").unwrap_err().to_string(), "the line is not UTF-8 at column 2");
+    }
+
+    #[test]
+    fn a_value_that_does_not_fit_its_type_is_refused_with_the_cause() {
+        for (value, start, end) in [
+            (r#"{"json_text":"{\n \"a\": }"}"#, "JSON: expected value", "in line 2, column 7"),
+            (r#"{"json_text":"1 2"}"#, "JSON: trailing characters", "in line 1, column 3"),
+            (r#"{"json_text":""}"#, "JSON: ", "in line 1, column 1"),
+            (r#"{"binary":"hello world!"}"#, "base64: character 6 ", "only at the end"),
+            (r#"{"binary":"AP8"}"#, "base64: its last group", "padded with ="),
+            (r#"{"int64":"hello"}"#, "an int64: ", "an exponent"),
+            (r#"{"int64":4503599627370497.5}"#, "an int64: ", "an exponent"),
+            (r#"{"double":"1,5"}"#, "a double: ", "\"-Infinity\""),
+        ] {
+            let set = format!(r#"{{"set_topic":{{"path":"a","value":{value}}}}}"#);
+            let found = error(&format!(r#"{{"n":1,"command":{set}}}"#));
+            assert!(found.starts_with(&format!("the value is not {start}")), "{found}");
+            assert!(found.ends_with(end), "{found}");
+        }
     }
 
     #[test]

@@ -39,6 +39,9 @@ pub(super) struct TypeName(pub(super) u8);
 impl TypeName {
     /// The name, if there is one.
     pub(super) fn known(self) -> Option<&'static str> {
+        if self.0 == super::values::JSON_TEXT {
+            return Some("json_text");
+        }
         usize::from(self.0).checked_sub(1).and_then(|at| TYPE_NAMES.get(at)).copied()
     }
 }

@@ -13,12 +13,13 @@
 //!
 //! Typed values are in commands, requests and their answers; bare ones are in events and rows, which name the topic's
 //! type. The JSON of a value is kept byte for byte on the way in. On the way out its line ends become spaces, since a
-//! line end is the end of the message.
+//! line end is the end of the message. `{"json_text":"…"}` carries the same JSON in a string, with its line ends.
 
 mod client_line;
 pub(super) mod fields;
 #[cfg(test)]
 mod golden;
+mod json_text;
 mod rows;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
@@ -33,11 +34,19 @@ use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 
 pub use client_line::{ClientLine, HelloLine, JsonError, decode};
+pub use json_text::spell_json_as_text;
 pub use series_export::{SeriesExport, limit_to_next_time};
 pub use server_line::put_message;
 pub use text_delta::text_delta;
 pub use transaction::{DocumentError, TransactionDocument};
 pub use values::put_value;
+
+/// The text of an error without its line and column, which mislead if only a part of a message was parsed.
+fn cause_of(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    let place = format!(" at line {} column {}", error.line(), error.column());
+    text.strip_suffix(&place).unwrap_or(&text).to_owned()
+}
 
 /// Appends a string with its quotes.
 pub fn put_text(buffer: &mut BytesMut, text: &str) {

@@ -31,6 +31,8 @@ impl Serialize for Row {
             size: Option<u64>,
             #[serde(skip_serializing_if = "Option::is_none")]
             headers: Option<Headers>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            derived: Option<bool>,
         }
         let topic_type = self.specification.topic_type;
         let properties = &self.specification.properties;
@@ -44,6 +46,7 @@ impl Serialize for Row {
             version: self.version,
             size: self.size,
             headers: self.headers.as_deref().and_then(|map| Headers::from_bytes(map).ok()),
+            derived: self.derived,
         };
         fields.serialize(serializer)
     }

@@ -13,6 +13,7 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use super::cause_of;
 use crate::ErrorCode;
 use crate::topic::{ConstraintNode, WireSpecification, WireValue};
 use crate::transaction::{WireAction, WireStep};
@@ -186,7 +187,7 @@ impl<'a> Fields<'a> {
             return Err(invalid(format!("a step must be a JSON object, as in {EXAMPLE}")));
         }
         let fields: Self =
-            serde_json::from_str(step.get()).map_err(|error| invalid(without_place(&error)))?;
+            serde_json::from_str(step.get()).map_err(|error| invalid(cause_of(&error)))?;
         let actions = [&fields.check, &fields.set, &fields.remove, &fields.publish, &fields.done];
         let mut paths = actions.iter().copied().flatten();
         let (Some(path), None) = (paths.next(), paths.next()) else {
@@ -303,15 +304,9 @@ fn typed(field: &str, bare: &RawValue, topic_type: TopicType) -> Result<WireValu
     serde_json::from_str(&format!("{{\"{name}\":{bare}}}")).map_err(|error| {
         let reason = match topic_type {
             TopicType::Binary => "expected a string in base64".to_owned(),
-            _ => without_place(&error),
+            _ => cause_of(&error),
         };
         let text = format!("`{field}` does not match the type {name}: {reason}");
         DocumentError::new(ErrorCode::IncompatibleValue, text)
     })
-}
-
-/// The text of an error in a part of the document, whose line and column would mislead.
-fn without_place(error: &serde_json::Error) -> String {
-    let place = format!(" at line {} column {}", error.line(), error.column());
-    error.to_string().trim_end_matches(&place).to_owned()
 }

@@ -2,9 +2,9 @@
 
 use std::fmt::{self, Write as _};
 
-use base64::Engine as _;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::{DecodeError, Engine as _};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::de::Error as _;
 use serde::ser::SerializeMap as _;
@@ -12,15 +12,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::fields::TypeName;
-use super::put_text;
+use super::{cause_of, put_text};
 use crate::topic::WireValue;
 
 /// Numbers of the topic types, as [`TypeName`] names them.
 const STRING: u8 = 1;
-const JSON: u8 = 2;
+pub(super) const JSON: u8 = 2;
 const BINARY: u8 = 3;
 const INT64: u8 = 4;
 const DOUBLE: u8 = 5;
+/// JSON that is written as a string. No topic has this type; see [`spell_json_as_text`](super::spell_json_as_text).
+pub(super) const JSON_TEXT: u8 = u8::MAX;
+
+/// The start of the error for a value that does not fit its type.
+pub(super) const MISFIT: &str = "the value is not";
 
 /// JavaScript reads whole numbers exactly up to here.
 const EXACT_MAX: u64 = 1 << 53;
@@ -32,7 +37,7 @@ pub fn put_value(buffer: &mut BytesMut, topic_type: u8, value: Option<&[u8]>) {
     let Some(value) = value else { return buffer.put_slice(b"null") };
     // A buffer in memory takes everything.
     let _infallible = match (topic_type, <[u8; 8]>::try_from(value)) {
-        (STRING, _) => {
+        (STRING | JSON_TEXT, _) => {
             put_text(buffer, &String::from_utf8_lossy(value));
             Ok(())
         }
@@ -78,6 +83,7 @@ enum TypedValue<'a> {
     String(Option<String>),
     #[serde(borrow)]
     Json(&'a RawValue),
+    JsonText(String),
     Binary(Option<String>),
     #[serde(borrow)]
     Int64(Option<&'a RawValue>),
@@ -87,19 +93,23 @@ enum TypedValue<'a> {
 
 impl<'de> Deserialize<'de> for WireValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let misfit = |expected: &str| D::Error::custom(format_args!("{MISFIT} {expected}"));
         let (value_type, bytes) = match TypedValue::deserialize(deserializer)? {
             TypedValue::String(text) => (STRING, text.map(Bytes::from)),
             TypedValue::Json(value) => (JSON, Some(json_bytes(value))),
+            TypedValue::JsonText(text) => {
+                (JSON, Some(json_text(text).map_err(|expected| misfit(&expected))?))
+            }
             TypedValue::Binary(text) => {
-                let bytes = text.map(|text| BASE64.decode(text)).transpose();
-                (BINARY, bytes.map_err(D::Error::custom)?.map(Bytes::from))
+                let bytes = text.as_deref().map(binary).transpose();
+                (BINARY, bytes.map_err(|expected| misfit(&expected))?)
             }
             TypedValue::Int64(number) => {
-                let number = number.map(int64).transpose().map_err(D::Error::custom)?;
+                let number = number.map(int64).transpose().map_err(misfit)?;
                 (INT64, number.map(|number| Bytes::copy_from_slice(&number.to_le_bytes())))
             }
             TypedValue::Double(number) => {
-                let number = number.map(double).transpose().map_err(D::Error::custom)?;
+                let number = number.map(double).transpose().map_err(misfit)?;
                 (DOUBLE, number.map(|number| Bytes::copy_from_slice(&number.to_le_bytes())))
             }
         };
@@ -111,9 +121,28 @@ fn json_bytes(value: &RawValue) -> Bytes {
     Bytes::copy_from_slice(value.get().as_bytes())
 }
 
+fn json_text(text: String) -> Result<Bytes, String> {
+    if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
+        let (line, column) = (error.line(), error.column().max(1));
+        return Err(format!("JSON: {} in line {line}, column {column}", cause_of(&error)));
+    }
+    Ok(Bytes::from(text))
+}
+
+fn binary(text: &str) -> Result<Bytes, String> {
+    BASE64.decode(text).map(Bytes::from).map_err(|error| match error {
+        DecodeError::InvalidByte(at, _) => {
+            format!("base64: character {} is not allowed there; use A-Z, a-z, 0-9, + and /, with = only at the end", at + 1)
+        }
+        _ => "base64: its last group of four characters is incomplete or wrongly padded with =".to_owned(),
+    })
+}
+
 fn int64(number: &RawValue) -> Result<i64, &'static str> {
     let digits = number.get().trim_matches('"');
-    digits.parse().map_err(|_| "an int64 must be a 64-bit integer, or its digits as a string")
+    digits.parse().map_err(
+        |_| "an int64: write a whole number from -2^63 to 2^63 - 1, without a point or an exponent",
+    )
 }
 
 fn double(number: &RawValue) -> Result<f64, &'static str> {
@@ -123,7 +152,7 @@ fn double(number: &RawValue) -> Result<f64, &'static str> {
         "-Infinity" => Ok(f64::NEG_INFINITY),
         // Digits that overflow do not mean infinity.
         digits => digits.parse().ok().filter(|number: &f64| number.is_finite()).ok_or(
-            "a double must be a number within its range, or one of \"NaN\", \"Infinity\" and \"-Infinity\"",
+            "a double: write a number within its range, or one of \"NaN\", \"Infinity\" and \"-Infinity\"",
         ),
     }
 }
@@ -226,6 +255,16 @@ mod tests {
         ] {
             assert!(serde_json::from_str::<WireValue>(line).is_err(), "{line}");
         }
+    }
+
+    #[test]
+    fn json_text_is_kept_byte_for_byte() {
+        let text = " {\r\n\t\"id\": 9007199254740993, \"a\": \"\\u0041\" }\n";
+        let line = serde_json::json!({ "json_text": text }).to_string();
+        let value: WireValue = serde_json::from_str(&line).unwrap();
+        assert_eq!(value, WireValue { value_type: JSON, bytes: Some(Bytes::from(text)) });
+        let spelt = WireValue { value_type: JSON_TEXT, ..value };
+        assert_eq!(serde_json::to_string(&spelt).unwrap(), line);
     }
 
     #[test]

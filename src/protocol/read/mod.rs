@@ -257,6 +257,12 @@ pub enum Query {
     /// Delete the cluster's record of its continuous backup.
     #[n(75)]
     ForgetBackup,
+    /// Remove the console token with which the caller's session logged in, if it has one. This closes all sessions of that token.
+    #[n(76)]
+    LogOut,
+    /// The global permissions of the caller's session, and the path permissions that it has on at least one path.
+    #[n(77)]
+    OwnPermissions,
     /// All work queues, by name.
     #[n(90)]
     Queues,
@@ -654,6 +660,15 @@ pub enum Answer {
     ListedJobs(
         #[cbor(n(0), decode_with = "cbor::list::<_, _, PAGE_ITEMS_MAX>")] Vec<queues::ListedJob>,
     ),
+    /// The names of permissions as JSON text: a list of strings.
+    #[n(77)]
+    #[cbor(map)]
+    OwnPermissions {
+        /// UTF-8.
+        #[cbor(n(0), with = "blob")]
+        #[cfg_attr(feature = "server", serde(with = "crate::json::values::inline"))]
+        json: Bytes,
+    },
     /// The largest users as JSON text: a list of the objects that `quorate sessions usage --json` prints.
     #[n(73)]
     #[cbor(map)]

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use crate::socket::event_writer::{self, Piece};
+use crate::socket::handshake::Greeting;
 use crate::socket::line_socket::{LineSocket, Lines, SocketEvent};
 use crate::socket::unseen::Unseen;
 use quorate_gateway::context::GatewayContext;
@@ -76,15 +77,16 @@ struct SocketConnection {
     events: Option<Events>,
     unseen: Unseen,
     pulse: Pulse,
+    takes_json_text: bool,
 }
 
-/// Serves an open session until its connection ends. `lines` came with the hello. A block and no async
+/// Serves an open session until its connection ends. A block and no async
 /// function, whose future would keep each of its arguments twice: one of a session that lasts stays for as long.
 pub(super) fn run(
     context: Arc<GatewayContext>,
     opened: Opened,
     socket: LineSocket,
-    lines: Lines,
+    Greeting { lines, takes_json_text }: Greeting,
 ) -> impl Future<Output = ()> + Send {
     let Opened { session, mut inbox, welcome } = opened;
     let mut client = SocketConnection {
@@ -97,6 +99,7 @@ pub(super) fn run(
         answers: Answers::default(),
         events: None,
         unseen: Unseen::default(),
+        takes_json_text,
     };
     client.answers.put(&ServerMessage::Welcome(welcome));
     async move {
@@ -263,7 +266,10 @@ impl SocketConnection {
                 self.events = Some(Events { pieces, _writer: task.abort_on_drop() });
             }
             other => {
-                if let Some(message) = message_of(other) {
+                if let Some(mut message) = message_of(other) {
+                    if self.takes_json_text {
+                        json::spell_json_as_text(&mut message);
+                    }
                     self.answers.put(&message);
                 }
             }

@@ -12,13 +12,21 @@ use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::tcp::ABANDONED_AFTER;
 use quorate_protocol::handshake::{
-    CALLS, Credentials, HEADERS, Hello, IDLE_HEARTBEATS, LATER_VALUES, PIECES, TEXT_DELTAS,
+    CALLS, Credentials, HEADERS, Hello, IDLE_HEARTBEATS, JSON_TEXT, LATER_VALUES, PIECES,
+    TEXT_DELTAS,
 };
 use quorate_protocol::json::{self, ClientLine, HelloLine};
 use quorate_protocol::{ErrorCode, VERSION};
 
-/// Opens or resumes a session; gives the lines that came with the hello. `shown` are the credentials of the
-/// request that became the socket.
+/// What a connection needs from its first message.
+pub(super) struct Greeting {
+    /// The lines that came with the hello.
+    pub(super) lines: Lines,
+    /// Whether the client has the feature [`JSON_TEXT`].
+    pub(super) takes_json_text: bool,
+}
+
+/// Opens or resumes a session. `shown` are the credentials of the request that became the socket.
 ///
 /// # Errors
 /// [`OpenRefused`], which is still to be sent.
@@ -27,7 +35,7 @@ pub(super) async fn open(
     socket: &mut LineSocket,
     client: &ClientAddress,
     shown: Option<Credentials>,
-) -> Result<(Opened, Lines), OpenRefused> {
+) -> Result<(Opened, Greeting), OpenRefused> {
     let context = &web.gateway;
     let deadline = context.clock.now() + context.limits.handshake_timeout;
     let stopping = || OpenRefused::new(ErrorCode::Draining, "the node is stopping");
@@ -89,7 +97,7 @@ pub(super) async fn open(
     }
     let mut opened = opened?;
     opened.welcome.nodes = web.node_addresses();
-    Ok((opened, lines))
+    Ok((opened, Greeting { lines, takes_json_text: features & JSON_TEXT != 0 }))
 }
 
 async fn first_line(socket: &mut LineSocket) -> Result<(Box<HelloLine>, Lines), OpenRefused> {

@@ -197,14 +197,14 @@ async fn open(
     let remote = client.remote;
     let opened = Box::pin(handshake::open(&web, &mut socket, &client, credentials)).await;
     match opened {
-        Ok((opened, lines)) => {
+        Ok((opened, greeting)) => {
             socket.authenticated();
             socket.charge_to(opened.session.buffers().clone());
             let session = opened.session.id();
             tracing::debug!(number, %remote, %session, "a session is connected by WebSocket");
             metrics::sessions_hosted(context.registry.len());
             let turns = context.turns(opened.session.buffers());
-            let running = connection::run(Arc::clone(&context), opened, socket, lines);
+            let running = connection::run(Arc::clone(&context), opened, socket, greeting);
             context.supervisor.spawn("web socket", turns.run(Box::pin(running)));
         }
         Err(refusal) => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { nextEvent } from '../fake_node.mjs';
-import { applyRules, behindRelay, open, until } from './node.mjs';
+import { applyRules, behindRelay, open, until, url } from './node.mjs';
 
 test('a new session gets the subscriptions, the handlers and the calls that were not sent', async (t) => {
   const { relay, admin, expire, options } = await behindRelay(t);
@@ -194,4 +194,42 @@ test('a registration that times out leaves no handler behind', async (t) => {
   relay.cut();
   await session.set('belated', 1, { timeout: Infinity });
   await assert.rejects(admin.request('belated', 1, { timeout: 1_000 }), { name: 'NoHandler', path: 'belated' });
+});
+
+/** The cookie of a new console login, and the options of a session with its token. */
+async function consoleLogin(principal, password) {
+  const response = await fetch(`${url}/v1/login`, { method: 'POST', body: JSON.stringify({ principal, password }) });
+  const [cookie] = response.headers.get('set-cookie').split(';');
+  return { cookie, options: { token: cookie.split('=')[1] } };
+}
+
+test('each way to end a console login closes all its sessions', async (t) => {
+  applyRules('add principal "boss" "boss-password" ["OPERATOR"]');
+  const other = await open(t, (await consoleLogin('boss', 'boss-password')).options);
+  const plain = await open(t, { principal: 'boss', password: 'boss-password' });
+  let password = 'boss-password';
+  const endsWith = async (end) => {
+    const { cookie, options } = await consoleLogin('boss', password);
+    const tabs = [await open(t, options), await open(t, options)];
+    await Promise.all([...tabs.map((tab) => nextEvent(tab, 'closed')), end(tabs[0], cookie)]);
+    await assert.rejects(open(t, options), { code: 402 });
+  };
+  await endsWith((tab) => tab.read('log_out').catch(() => {}));
+  await endsWith((_, cookie) => fetch(`${url}/v1/logout`, { method: 'POST', headers: { cookie } }));
+  assert.equal(await plain.read('log_out'), 'configured');
+  for (const session of [other, plain]) assert.equal((await session.info()).principal, 'boss');
+  const admin = await open(t);
+  password = 'another-password';
+  await admin.read({ set_password: { principal: 'boss', password } });
+  await endsWith(() => admin.read({ set_password: { principal: 'boss', password: (password = 'a-third-password') } }));
+  await endsWith(() => applyRules('remove principal "boss"'));
+});
+
+test('a session reads its permissions', async (t) => {
+  applyRules(`add principal "narrow" "narrow-password" ["NARROW"]
+    set "NARROW" permissions [VIEW_SERVER]
+    set "NARROW" path "narrow/a" permissions [MODIFY_TOPIC]`);
+  const session = await open(t, { principal: 'narrow', password: 'narrow-password' });
+  const { json: names } = await session.read('own_permissions', { level: 'stale' });
+  assert.deepEqual(['VIEW_SERVER', 'MODIFY_TOPIC', 'MODIFY_SECURITY', 'EDIT_TIME_SERIES_EVENTS'].map((name) => names.includes(name)), [true, true, false, false]);
 });

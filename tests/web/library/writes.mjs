@@ -1,9 +1,10 @@
 // Plain writes, patches and wills, against a real node.
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 
-import { applyRules, behindRelay, open, runExamples, until } from './node.mjs';
+import { ADMIN, applyRules, behindRelay, open, runExamples, until } from './node.mjs';
 
 test('a plain write adds a missing topic, and an existing one keeps its type', async (t) => {
   const session = await open(t);
@@ -91,4 +92,57 @@ test('the examples of the manual run', async (t) => {
   for (const heading of ['Read and write topics', 'Compare-and-set', 'Wills']) await runExamples('javascript.md', heading, { session });
   const values = await Promise.all(['prices/gold', 'stock/lamps', 'plant/7/link'].map(async (path) => (await session.get(path)).value));
   assert.deepEqual(values, [{ bid: 1944 }, 11, 'online']);
+});
+
+const EXACT = ' {"404": 9007199254740993,\r\n "200": [1.0, "\\u0041\\\\", ",\\"h\\":{é}"]}\n';
+const inline = (text) => text.replace(/[\r\n]/g, ' ');
+
+test('with jsonText, JSON is written and read as its exact text', async (t) => {
+  const session = await open(t, { ...ADMIN, jsonText: true });
+  await session.set('exact/a', EXACT, { properties: { CONFLATION: 'off' } });
+  await session.set('exact/b', 'plain', { type: 'string' });
+  const rows = await session.fetch('?exact/');
+  assert.deepEqual(rows.map(({ type, value }) => [type, value]), [['json', EXACT], ['string', 'plain']]);
+
+  const values = [];
+  session.on('>exact/a', (_, value) => values.push(value));
+  await until(() => values.length === 1);
+  // The second long value arrives as a delta.
+  const long = (id) => `{"text":"${'é'.repeat(200)}",\n"id":${id}}`;
+  const later = ['"123"', '1e2', 'null', long('18446744073709551615'), long('18446744073709551614')];
+  for (const text of later) await session.set('exact/a', text);
+  await session.publish('exact/a', EXACT, { headers: { h: '}' } });
+  await until(() => values.length === 7);
+  assert.deepEqual(values, [EXACT, ...later, EXACT].map(inline));
+  assert.deepEqual((await session.history('exact/a')).map(({ value }) => value).slice(0, 6), [EXACT, ...later]);
+
+  await assert.rejects(session.set('exact/a', '1', { ifValue: later[3] }), { code: 306 });
+  await session.transact([{ set: 'exact/a', value: '[1.0]', ifValue: later[4] }]);
+  await session.patch('exact/a', [{ op: 'add', path: '/-', value: 2 }]);
+  assert.equal((await session.get('exact/a')).value, '[1.0,2]');
+  await assert.rejects(session.set('exact/a', { id: 1 }), { name: 'TypeError', message: /jsonText/ });
+});
+
+test('with jsonText, events of a series, jobs and requests are exact too', async (t) => {
+  const session = await open(t, { ...ADMIN, jsonText: true });
+  await session.add('exact-series', { properties: { TIME_SERIES: 'true' } });
+  await session.append('exact-series', EXACT);
+  assert.equal((await session.series('exact-series')).events[0].value, EXACT);
+
+  execFileSync(process.env.QUORATE_PROGRAM, ['queues', 'put', 'exact', '--select', '>exact-job']);
+  await session.publish('exact-job', EXACT);
+  const [listed] = await session.read({ list_jobs: { queue: 'exact' } });
+  const [taken] = await session.takeJobs('exact');
+  assert.deepEqual([listed.type, listed.value, taken.type, taken.value], ['json', EXACT, 'json', EXACT]);
+
+  await session.handleRequests('exact-echo', (text) => `[${text}]`, { type: 'json' });
+  assert.equal(await session.request('exact-echo', EXACT), `[${EXACT}]`);
+});
+
+test('a value that does not fit its type is refused with the cause', async (t) => {
+  const session = await open(t);
+  const cases = [[{ json_text: '{\n "a": }' }, /not JSON: .* in line 2, column 7$/], [{ binary: 'hello world!' }, /not base64: character 6 /],
+    [{ int64: 'hello' }, /not an int64/], [{ int64: '4503599627370497.5' }, /not an int64/]];
+  for (const [value, message] of cases) await assert.rejects(session.command({ set_topic: { path: 'misfit', add: {}, value } }), { message });
+  assert.equal(await session.get('misfit'), undefined);
 });

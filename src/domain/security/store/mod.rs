@@ -229,6 +229,13 @@ impl SecurityStore {
         self.console_tokens.get(hash).is_some()
     }
 
+    /// The hash of the console token of a principal that has this [digest](Token::digest).
+    #[must_use]
+    pub fn console_token_of(&self, principal: &str, digest: &str) -> Option<&str> {
+        let mut hashes = self.console_tokens.hashes_of(principal).map(String::as_str);
+        hashes.find(|hash| Token::digest(hash) == digest)
+    }
+
     /// The tokens of the rules and of console logins, with their hashes.
     pub(crate) fn all_tokens(&self) -> impl Iterator<Item = (&str, &Token)> {
         let of_rules = self.tokens.iter().map(|(hash, token)| (hash.as_str(), token));

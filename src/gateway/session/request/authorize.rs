@@ -74,6 +74,8 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         // Only mappings of branches that the session may read are listed.
         Query::Ping
         | Query::SessionInfo
+        | Query::OwnPermissions
+        | Query::LogOut
         | Query::Lock(_)
         | Query::Reauthenticate(_)
         | Query::BranchMappings(_) => Ok(()),

@@ -1,13 +1,18 @@
 //! Logins to the console. Their tokens are kept apart from the versions of the rules.
 
 use super::configure::{BACKLOG_IS_FULL, await_connected_sessions};
+use super::refused;
 use crate::context::GatewayContext;
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, OpenRefused};
 use quorate_domain::command::{Command, SetConsoleToken};
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Machine;
 use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::session::profile::TOKEN_DIGEST;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
 
 /// Makes the token of a principal whose password was right at the entry `seen`.
 ///
@@ -49,6 +54,25 @@ pub async fn log_out(context: &GatewayContext, hash: &str) -> Result<bool, OpenR
     let command = SetConsoleToken { hash, principal, address, until_ms: None, seen: 0 };
     Box::pin(propose(context, command)).await?;
     Ok(true)
+}
+
+/// Removes the console token with which a session logged in, if there is one. The session's record names it, because the node
+/// that serves the session now may never have seen the cookie.
+pub(super) async fn log_out_session(
+    context: &GatewayContext,
+    session: SessionId,
+    view: Machine,
+) -> Result<Answer, Answer> {
+    let hash = view.session(session).and_then(|record| {
+        let digest = record.properties().get(TOKEN_DIGEST)?;
+        let store = view.configuration().security().store();
+        store.console_token_of(record.principal(), digest).map(str::to_owned)
+    });
+    drop(view);
+    if let Some(hash) = hash {
+        log_out(context, &hash).await.map_err(|it| refused(it.code, &it.text, it.retry_ms))?;
+    }
+    Ok(Answer::Configured)
 }
 
 /// Returns when this node has applied the command, since the browser's next request depends on it.

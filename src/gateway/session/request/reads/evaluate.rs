@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::rules::QueryRules;
-use super::{Reader, branches, has_ended, topics};
+use super::{Reader, branches, console_login, has_ended, topics};
 use crate::context::GatewayContext;
 use crate::diagnosis::{explanation, remotes};
 use crate::metrics::{definitions, members};
@@ -24,6 +24,8 @@ use crate::session::request::cluster::{
 use crate::session::request::{authentication, authorize, locks, security, sessions, views};
 use quorate_domain::command::RecordBackup;
 use quorate_domain::machine::Machine;
+use quorate_domain::security::permission::{GlobalPermission, PathPermission};
+use quorate_domain::security::rights::Rights;
 use quorate_protocol::read::{Answer, NewPassword, Query};
 
 /// Answers a query from a state, if the reader has the permissions for it.
@@ -66,6 +68,8 @@ fn dispatch<'a>(
         Query::TimeSeries(read) => topics::time_series(context, reader, read, view).boxed(),
 
         Query::SessionInfo => now(session_info(reader, &view)),
+        Query::OwnPermissions => now(Ok(own_permissions(&reader.rights))),
+        Query::LogOut => console_login::log_out_session(context, session, view).boxed(),
         Query::Sessions(page) => sessions::page(context, page, None, view).boxed(),
         Query::FindSessions(search) => {
             sessions::page(context, &search.page, Some(&search.text), view).boxed()
@@ -157,6 +161,13 @@ fn dispatch<'a>(
 fn session_info(reader: &Reader, view: &Machine) -> Result<Answer, Answer> {
     let session = view.session(reader.session).ok_or_else(has_ended)?;
     Ok(Answer::Session(sessions::own(view, session)))
+}
+
+fn own_permissions(rights: &Rights) -> Answer {
+    let global = rights.global().iter().map(GlobalPermission::name);
+    let on_paths = PathPermission::ALL.iter().copied().filter(|it| rights.may_anywhere(*it));
+    let names: serde_json::Value = global.chain(on_paths.map(PathPermission::name)).collect();
+    Answer::OwnPermissions { json: Bytes::from(names.to_string()) }
 }
 
 async fn cluster_status(context: &GatewayContext, patience: Duration) -> Answer {

@@ -71,6 +71,8 @@ impl QueryRules {
             Query::TakeSnapshots(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..PLAIN },
             Query::Ping
             | Query::SessionInfo
+            | Query::OwnPermissions
+            | Query::LogOut
             | Query::Sessions(_)
             | Query::Lock(_)
             | Query::Locks(_)
