@@ -1,90 +1,132 @@
 // Changes of topics: add, set, remove.
 
-import { button, choice, count, field, h, problemText } from '../parts/dom.mjs';
-import { ask } from '../parts/dialog.mjs';
-import { print, typed } from '../parts/value.mjs';
+import { ask } from '../parts/changes.mjs';
+import { choice, count, counted, field, h } from '../parts/dom.mjs';
+import { editor, typed } from '../parts/editor.mjs';
+import { change, route } from '../parts/route.mjs';
+import { selectorSets } from '../parts/selectors.mjs';
+import { shell } from '../parts/shell.mjs';
+import { print } from '../parts/value.mjs';
 
-/** Topics that are counted before a removal. */
-const COUNTED_MAX = 50000;
+/** Topics of one removal. */
+const REMOVED_MAX = 50000;
+const LISTED_MAX = 10;
+const [NO_TOPIC, OTHER_SPECIFICATION, UNSATISFIED] = [301, 302, 306];
+const DERIVED = 'Change or remove the view, or remove the source topics.';
 
-/** @param {string} path */
-const url = (path) => `${location.origin}/v1/topics/${path.split('/').map(encodeURIComponent).join('/')}`;
+/** Replaces an error that has one of these codes with a sentence. @type {(codes: number[], text: string) => (error: Failure) => never} */
+const explained = (codes, text) => (error) => {
+  throw codes.includes(error.code ?? 0) ? new Error(text) : error;
+};
+
 /** @param {string} text */
-const quoted = (text) => (/^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
-/**
- * Texts as arguments. After two dashes, none that begins with a dash is taken for an option.
- * @param {string[]} texts
- */
-const operands = (...texts) => [...(texts.some((text) => text.startsWith('-')) ? ['--'] : []), ...texts.map(quoted)].join(' ');
-
-/**
- * Buttons that copy how to read a topic in a shell, or how to set it to `text()`, perhaps only if it has `version()`.
- * @type {(context: Context, path: string, text?: () => string, version?: () => unknown) => Child}
- */
-export function shell({ me }, path, text, version) {
-  /** @param {string} name @param {() => string} made */
-  const copy = (name, made) => button(name, () => navigator.clipboard.writeText(made()), problem);
-  const problem = problemText();
-  const condition = () => (version?.() ? `-H 'If-Match: "${version()}"' ` : '');
-  // With --data-binary, a value that begins with @ would name a file to be sent.
-  const change = () => (text ? `-X PUT ${condition()}--data-raw ${quoted(text())} ` : '');
-  return [copy('Copy as CLI', () => `quorate topics ${text ? `set ${operands(path, text())}` : `get ${operands(path)}`}`),
-    copy('Copy as curl', () => `curl -u ${quoted(me().principal ?? '')} ${change()}${quoted(url(path))}`), problem];
-}
-
-/** Adds a topic, with a value if one is given. @param {Context} context @param {Action} done */
-export function add(context, done) {
-  const [path, type] = [h('input', { required: true, placeholder: 'a/b/c' }), choice(['json', 'string', 'int64', 'double', 'binary'])];
-  const [value, properties] = [h('textarea', { rows: 4 }), h('textarea', { rows: 2, placeholder: 'CONFLATION=off' })];
-  ask('Add a topic', [field('Path', path), field('Type', type), field('Value', value, 'Use base64 for binary. Leave empty for no value.'),
-    field('Properties', properties, 'One KEY=VALUE per line.')], 'Add', async () => {
-    const pairs = properties.value.split('\n').filter(Boolean).map((line) => line.split(/=(.*)/s, 2));
-    const topic = { path: path.value, specification: { type: type.value, properties: Object.fromEntries(pairs) } };
-    if (value.value) await context.command({ set_topic: { ...topic, constraint: ['no_topic'], value: typed(type.value, value.value) } });
-    else await context.command({ add_topic: topic });
-    done();
-  });
-}
-
-/**
- * Sets a topic, by default only if nobody else has changed it meanwhile.
- * @param {Context} context @param {Answer.Row} topic
- */
-export async function set(context, { path, type, value, version }) {
-  const input = h('textarea', { rows: 10 });
-  input.value = type === 'json' ? JSON.stringify(value, null, 2) ?? '' : value === undefined ? '' : print(value);
-  // A browser takes the parts . and .. out of an address: it would name another topic.
-  if (type === 'json' && version && new URL(url(path)).href === url(path)) {
-    // The text as it was written: a browser rounds long numbers.
-    const answer = await fetch(url(path)).catch(() => {});
-    if (answer?.status === 200) [input.value, version] = [await answer.text(), answer.headers.get('etag')?.replaceAll('"', '')];
+function propertiesOf(text) {
+  /** @type {Map<string, string>} */
+  const properties = new Map();
+  for (const line of text.split('\n').filter((one) => one.trim())) {
+    const [, key, value] = /^\s*([^=]+?)\s*=\s*(.*)$/s.exec(line) ?? [];
+    if (!key) throw new Error(`The line “${line}” is not a property. Write KEY=VALUE, such as CONFLATION=off.`);
+    if (properties.has(key)) throw new Error(`The property ${key} is given twice. Remove one of the lines.`);
+    properties.set(key, value);
   }
-  const only = h('input', { type: 'checkbox', checked: Boolean(version), disabled: !version });
-  ask(`Set ${path}`, [field(`Value (${type})`, input), h('label', only, ` Only if it is still the value of ${version ?? '–'}`),
-    type !== 'binary' && shell(context, path, () => input.value, () => only.checked && version)], 'Set',
-  () => context.command({ set_topic: { path, constraint: only.checked ? [{ version: { version } }] : [], value: typed(type, input.value) } }));
+  return Object.fromEntries(properties);
 }
 
-/**
- * Removes what a selector selects, after it has been counted.
- * @param {Context} context @param {string} selector @param {Action} done
- */
-export async function remove({ read, command }, selector, done) {
+/** Adds a topic, with a value if one is given, and opens it. @param {Context} context */
+export function add({ command }) {
+  const [pathInput, type] = [h('input', { required: true, placeholder: 'a/b/c' }), choice(['json', 'string', 'int64', 'double', 'binary'])];
+  const [value, properties] = [h('textarea', { rows: 4 }), h('textarea', { rows: 2, placeholder: 'CONFLATION=off' })];
+  const content = [field('Path', pathInput), field('Type', type), field('Value', value, 'Use base64 for binary. Leave empty for no value.'),
+    field('Properties', properties, 'One KEY=VALUE per line.')];
+  ask({ title: 'Add a topic', content, verb: 'Add', async run() {
+    const path = pathInput.value;
+    const exists = `The topic ${path} already exists. Choose another path, or open that topic and set its value.`;
+    const topic = { path, specification: { type: type.value, properties: propertiesOf(properties.value) } };
+    const adding = value.value ? { set_topic: { value: typed(type.value, value.value), ...topic, constraint: ['no_topic'] } } : { add_topic: topic };
+    const reply = /** @type {{ created?: boolean } | undefined} */ (await command(adding).catch(explained([OTHER_SPECIFICATION, UNSATISFIED], exists)));
+    if (!reply?.created) throw new Error(exists);
+    if (route().page === 'topics') change({ topic: path });
+    return `Added 1 topic, ${path}.`;
+  } });
+}
+
+/** Sets a topic, by default only if it still has the value that the dialog began with. @param {Context} context @param {string} path */
+export async function set(context, path) {
+  // Only an answer has the line breaks of JSON; events have spaces for them.
+  const look = async () => (await context.read({ fetch: { selector: `>${path}`, values: 0 } })).rows.at(0);
+  const row = await look();
+  if (!row) throw new Error('There is no topic at this path any more.');
+  const { type, value, version = null } = row;
+  const original = value === undefined || value === null ? '' : print(value);
+  const { input, text } = editor(original);
+  const only = h('input', { type: 'checkbox', checked: true });
+  const draft = () => ({ type, text: text(), version: only.checked ? version : undefined });
+  const content = [field(`Value (${type})`, input), h('label', only, version ? ` Only if it is still the value of ${version}` : ' Only if it still has no value'),
+    type !== 'binary' && shell(context, path, draft)];
+  const again = 'Close this dialog, check the topic, and set it again.';
+  const replaced = `Somebody has removed or replaced this topic meanwhile. ${again}`;
+  ask({ title: `Set ${path}`, content, verb: 'Set', async run() {
+    const constraint = only.checked ? [version ? { version: { version } } : 'no_value'] : [];
+    const setting = { value: typed(type, text()), path, constraint };
+    // Only a version distinguishes the topic from a later one at the same path, whose type the node would convert the value to.
+    if (!only.checked || !version) {
+      const now = await look().catch((error) => Promise.reject(Object.assign(error, { outcomeUnknown: false })));
+      if (now?.topic !== row.topic) throw new Error(replaced);
+    }
+    const reply = await context.command({ set_topic: setting })
+      .catch(explained([UNSATISFIED], `Somebody has changed this topic since the dialog was opened. ${again}`)).catch(explained([NO_TOPIC], replaced));
+    return reply ? 'Set 1 topic.' : 'The topic already had this value.';
+  } });
+}
+
+/** The topics that a selector selects now, and the views that derive some of them. @param {Context} context @param {string} selector */
+async function preview({ read }, selector) {
   /** @type {string[]} */
   const paths = [];
-  for (let more = true; more && paths.length < COUNTED_MAX;) {
-    const from = paths.length ? { path: paths.at(-1), inclusive: false } : undefined;
-    const page = await read({ fetch: { selector, from } });
-    paths.push(...page.rows.map((row) => row.path));
-    more = page.more && page.rows.length > 0;
-  }
-  const number = `${paths.length < COUNTED_MAX ? '' : 'at least '}${count(paths.length)} ${paths.length === 1 ? 'topic' : 'topics'}`;
-  const some = h('ul', paths.slice(0, 10).map((path) => h('li', path)), paths.length > 10 && h('li', '…'));
-  ask(`Remove ${number}`, [h('code', selector), some], 'Remove', async () => {
-    for (let from; ;) {
-      from = (await command({ remove_topics: { selector, from } }))?.next;
-      if (!from) break;
+  const views = new Set();
+  let derived = 0;
+  for (let from; ;) {
+    /** @type {Answer.To['fetch']} */
+    const { rows, more } = await read({ fetch: { selector, from, properties: true } });
+    for (const { path, view } of rows) {
+      if (view === undefined) paths.push(path);
+      else views.add(view);
+      derived += Number(view !== undefined);
     }
-    done();
-  }, paths.length > 1 && String(paths.length));
+    const isCut = paths.length > REMOVED_MAX;
+    if (isCut || !more || !rows.length) return { paths: paths.slice(0, REMOVED_MAX), isCut, derived, views: [...views] };
+    from = { path: rows.at(-1)?.path, inclusive: false };
+  }
+}
+
+/** Removes the topics that a selector selects now, and none that is added later. @param {Context} context @param {string} selector */
+export async function remove(context, selector) {
+  const { paths, isCut, derived, views } = await preview(context, selector);
+  const kept = derived > 0 && `${counted(derived, 'topic')} cannot be removed, being derived by ${views.length > 1 ? 'the views' : 'the view'} ` +
+    `${views.join(', ')}. ${DERIVED}`;
+  if (!paths.length) throw new Error(kept || `No topic matches ${selector}, so there is nothing to remove.`);
+  const content = [h('code', selector),
+    h('ul', { class: 'wrap' }, paths.slice(0, LISTED_MAX).map((path) => h('li', path)),
+      paths.length > LISTED_MAX && h('li', `… and ${count(paths.length - LISTED_MAX)} more`)),
+    isCut && h('p', 'More topics match. These are the first ones; repeat the removal for the others.'), kept && h('p', kept)];
+  ask({ title: `Remove ${counted(paths.length, 'topic')}`, content, verb: 'Remove', typed: paths.length > 1 && String(paths.length), async run() {
+    let removed = 0;
+    const done = () => `Removed ${counted(removed, 'topic')}.`;
+    try {
+      for (const some of selectorSets(paths)) {
+        /** @type {string | undefined} */
+        let from;
+        do {
+          const reply = await context.command({ remove_topics: { selector: some, from } });
+          removed += reply?.count ?? 0;
+          from = reply?.next;
+        } while (from);
+      }
+    } catch (error) {
+      throw Object.assign(/** @type {Failure} */ (error), removed > 0 && { done: done() });
+    }
+    const why = 'A topic is skipped if it is already gone, if you lack MODIFY_TOPIC for it, or if it comes from a view or a remote server.';
+    if (!removed) throw new Error(`No topic was removed. ${why}`);
+    return [done(), removed < paths.length && `Skipped ${count(paths.length - removed)}. ${why}`, kept].filter(Boolean).join(' ');
+  } });
 }

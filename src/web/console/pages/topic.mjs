@@ -1,130 +1,100 @@
 // One topic: its value with what has changed, its properties, a chart, and the values that it has had, continued live.
 
-import { button, clock, facts, fill, h, into, perFrame, problemText, toggle } from '../parts/dom.mjs';
-import { plot } from '../parts/plot.mjs';
-import { records } from '../parts/records.mjs';
-import { table } from '../parts/table.mjs';
-import { asText, line, valueView } from '../parts/value.mjs';
-import { remove, set, shell } from './acts.mjs';
+import { act } from '../parts/changes.mjs';
+import { facts, fill, h, into, perFrame, problemText, toggle } from '../parts/dom.mjs';
+import { history } from '../parts/history.mjs';
+import { live } from '../parts/live.mjs';
+import { address } from '../parts/route.mjs';
+import { shell } from '../parts/shell.mjs';
+import { asText, valueView } from '../parts/value.mjs';
+import { remove, set } from './acts.mjs';
 
-const PAGE_VALUES = 50;
-/** The newest events of a time series that are shown. */
-const SERIES_EVENTS = 1000;
-/** A time series is read again at most this often: an event may be an edit of any earlier one. */
-const SERIES_MS = 2000;
+/** Whether one version is later than another. @param {Position} one @param {Position} other */
+function isLater(one, other) {
+  const [[entry, place], [otherEntry, otherPlace]] = [one, other].map((version) => version.split('.').map(Number));
+  return (entry - otherEntry || place - otherPlace) > 0;
+}
 
-/** `changed` is called when a topic was added or removed. @param {Context} context @param {Action} changed */
-export function topic(context, changed) {
-  const { read, watch } = context;
-  const element = h('section', { class: 'detail' });
-  /** @type {string | undefined} */
-  let shown;
-  /** @type {Action | undefined} */
-  let stop;
+/** Follows one topic until it ends, and then calls `ended`. @param {Context} context @param {Answer.Row} row @param {Action} ended */
+function follow(context, row, ended) {
+  const { path, type } = row;
+  const [problem, info, view] = [problemText(), h('div'), valueView()];
+  /** @type {Pick<Answer.Row, 'value' | 'version'>} */
+  let newest = row;
+  let described = '';
+  const draw = perFrame(() => {
+    if (freeze.isOn()) return;
+    view.show(type, readable(newest.value));
+    const pairs = [['Type', type], past.draw(newest.version), ['Version', newest.version], ...Object.entries(row.properties ?? {})];
+    // Unchanged facts stay in the document, so that they can be selected and copied.
+    if (described !== pairs.join()) fill(info, facts(pairs));
+    described = pairs.join();
+  });
+  const [freeze, asWords] = [toggle('Freeze', draw), toggle('Binary as text', draw)];
+  /** @param {unknown} value */
+  const readable = (value) => asText(value, asWords.isOn());
+  const past = history(context.read, row, readable, draw);
+  const stop = context.watch(`>${path}`, (event) => {
+    if (event.type === 'unsubscribed') ended();
+    // A transient value is only sent, and the topic keeps the value that it had.
+    if (event.type !== 'value' || event.transient) return;
+    past.take(event);
+    show(event);
+  }, into(problem));
 
-  /** @param {string} path */
-  async function open(path) {
-    const { rows: [row] } = await read({ fetch: { selector: `>${path}`, values: 0, properties: true } });
-    if (shown !== path) return;
-    if (!row) throw new Error('There is no topic at this path.');
-    const [problem, state, info, view] = [problemText(), problemText(), h('div'), valueView()];
-    const isSeries = row.properties?.TIME_SERIES?.toLowerCase() === 'true';
-    /** @type {Records<Timed>} */
-    let found = records();
-    const figure = plot();
-    /** @type {Timer} */
-    let timer;
-    /** @type {Pick<Answer.Row, 'value' | 'version'>} */
-    let newest = row;
-    /** @type {Position | undefined} */
-    let next;
-    const freeze = toggle('Freeze', () => draw());
-    const readable = toggle('Binary as text', () => draw());
-    /** @type {Table.Column<Kept<Timed>>[]} */
-    const origin = isSeries ? [['Sequence', 'order'], ['Author', 'author']] : [['Version', 'position']];
-    /** @type {Table<Kept<Timed>>} */
-    const list = table(isSeries ? 'Events' : 'Values', [
-      ...origin, ['Time', (one) => clock(one.time)], ['Value', (one) => line(asText(one.value, readable.isOn()))],
-    ], { key: (one) => one.key, long: true });
-    const draw = perFrame(() => {
-      if (freeze.isOn()) return;
-      view.show(asText(newest.value, readable.isOn()));
-      const values = found.newestFirst();
-      const last = isSeries ? values[0] : values.find((one) => one.position === newest.version);
-      fill(info, facts([['Type', row.type], [isSeries ? 'Last event' : 'Last set', last && clock(last.time)], ['Version', newest.version],
-        ...Object.entries(row.properties ?? {})]));
-      figure.show(values);
-      list.show(values);
-    });
-
-    /** A page of values from the log; without a place, the newest ones. @param {Position} [from] */
-    async function older(from) {
-      const page = await read({ history: { path, newest_first: true, limit: PAGE_VALUES, from: from && { command: from } } });
-      next = page.next;
-      more.hidden = !next;
-      for (const { index, wall_time_ms: time, value } of page.values) found.add(index, { time, value });
-      draw();
-    }
-
-    /** The events have their own timestamps, and outlive the log. */
-    async function series() {
-      const { events } = await read({ time_series: { path, query: { values: {} }, limit: SERIES_EVENTS } });
-      // An edit has the time at which it was made. Its value belongs at the time of its original, which needs a permission.
-      const from = events.find((event) => event.original !== undefined)?.original;
-      const query = { edits: { of: { from: { sequence: from } }, all: false } };
-      const originals = from === undefined ? undefined : await read({ time_series: { path, query } }).catch(() => undefined);
-      const times = new Map([...events, ...(originals?.events ?? [])].map((event) => [event.sequence, event.timestamp_ms]));
-      found = records();
-      for (const { sequence, original = sequence, author, value } of events) {
-        found.add(undefined, { order: original, time: times.get(original) ?? NaN, author, value }, `${original}`);
-      }
-      draw();
-    }
-
-    const load = () => (isSeries ? series() : older()).catch(into(problem));
-    const more = button('Older values', () => older(next), problem);
-    more.hidden = true;
-    const gone = () => {
-      changed();
-      show(path);
-    };
-    fill(element, h('h2', path), info, figure.element, view.element, h('div', { class: 'bar' },
-      button('Set …', () => set(context, { ...newest, path, type: row.type }), problem),
-      button('Remove …', () => remove(context, `>${path}`, gone), problem, 'danger'), freeze, row.type === 'binary' && readable, shell(context, path)), state, problem, list.element, more);
-    stop = watch(`>${path}`, (event) => {
-      // It may come back.
-      fill(state, event.type === 'unsubscribed' && `The topic is gone: ${event.reason}.`);
-      if (event.type !== 'unsubscribed') newest = event;
-      // It may come after a gap. The log has all values up to it, with their times.
-      if (event.initial) load();
-      else if (isSeries) {
-        timer ??= setTimeout(() => {
-          timer = undefined;
-          if (shown === path) load();
-        }, SERIES_MS);
-      } else if (event.version) found.add(event.version, { time: Date.now(), value: event.value });
-      draw();
-    }, into(problem));
+  /** Shows a value, unless a later one is there. @param {Pick<Answer.Row, 'value' | 'version'>} now */
+  function show(now) {
+    if (now.version && (!newest.version || isLater(now.version, newest.version))) newest = now;
     draw();
-    if (!row.version) load();
   }
 
-  /** @param {string} [path] */
-  function show(path) {
-    stop?.();
-    stop = undefined;
-    shown = path;
-    fill(element);
-    if (path) open(path).catch((error) => shown === path && fill(element, h('h2', path), h('p', error.message)));
+  const origin = row.view !== undefined && h('p', { class: 'wrap' }, 'Derived by the view ', h('a', { href: address('views') }, row.view),
+    row.source && [' from ', h('a', { href: address('topics', { topic: row.source }) }, row.source)], '. To change it, change its source or the view.');
+  const acts = !origin && [act('Set …', 'UPDATE_TOPIC', () => set(context, path), problem),
+    act('Remove …', 'MODIFY_TOPIC', () => remove(context, `>${path}`), problem)];
+  const content = [info, origin, past.chart, view.element,
+    h('div', { class: 'bar' }, acts, freeze, type === 'binary' && asWords, shell(context, path)), problem, past.element];
+  return { id: row.topic, content, show, stop };
+}
+
+/** @param {Context} context */
+export function topic(context) {
+  const [element, heading, body] = [h('section', { class: 'detail' }), h('h2'), h('div')];
+  /** @type {string | undefined} */
+  let shown;
+  /** @type {ReturnType<typeof follow> | undefined} */
+  let followed;
+  let isNew = false;
+  const piece = live(body, () => context.read({ fetch: { selector: `>${shown}`, values: 0, properties: true } }), ({ rows: [row] }) => {
+    // A topic that was removed and added again is another one, perhaps of another type.
+    if (!row || row.topic !== followed?.id) {
+      followed?.stop?.();
+      followed = row && follow(context, row, restart);
+      fill(body, followed?.content ?? h('p', 'There is no topic at this path.'));
+    }
+    followed?.show(row);
+    // On a narrow screen, the topic is below the tree.
+    if (isNew && element.offsetTop > /** @type {HTMLElement} */ (element.previousElementSibling).offsetTop) {
+      requestAnimationFrame(() => element.scrollIntoView());
+    }
+    isNew = false;
+  });
+
+  function restart() {
+    followed?.stop?.();
+    followed = undefined;
+    piece.restart();
   }
 
   return {
     element,
-    /** Shows a topic, unless it is there already. @param {string} [path] */
-    show: (path) => path !== shown && show(path),
-    reload() {
-      changed();
-      show(shown);
+    /** Shows a topic, or none. @param {string} [path] */
+    show(path) {
+      if (path === shown) return;
+      [shown, isNew] = [path, true];
+      fill(heading, path);
+      fill(element, path && [heading, piece.element]);
+      restart();
     },
   };
 }

@@ -21,7 +21,8 @@ export function numeric(value, keys = []) {
   return Object.entries(value).slice(0, FIELDS_MAX).flatMap(([key, member]) => numeric(member, [...keys, key])).slice(0, FIELDS_MAX);
 }
 
-export function plot() {
+/** @param {string} type */
+export function plot(type) {
   const figure = chart('Values over time', print, true);
   const chosen = h('select', { onchange: () => show(shown) });
   const chooser = h('div', { class: 'bar' }, field('Field in the chart', chosen));
@@ -30,11 +31,21 @@ export function plot() {
   const fields = new Map();
   /** @type {Timed[]} */
   let shown = [];
+  /** @type {WeakMap<Timed, unknown>} */
+  const parsed = new WeakMap();
+
+  /** A chart needs numbers, and may round them. @param {Timed} one */
+  function valueOf(one) {
+    if (type !== 'json' || typeof one.value !== 'string') return one.value;
+    if (!parsed.has(one)) parsed.set(one, JSON.parse(one.value));
+    return parsed.get(one);
+  }
 
   /** @param {Timed[]} newestFirst */
   function show(newestFirst) {
     shown = newestFirst;
-    for (const keys of numeric(shown.find(({ value }) => value !== null && value !== undefined)?.value)) {
+    const sample = shown.find((one) => (valueOf(one) ?? null) !== null);
+    for (const keys of numeric(sample && valueOf(sample))) {
       const name = JSON.stringify(keys);
       if (fields.has(name) || fields.size === FIELDS_MAX) continue;
       fields.set(name, keys);
@@ -46,7 +57,8 @@ export function plot() {
     if (!keys) return;
     /** @type {Point[]} */
     const points = [];
-    for (const { time, value } of shown) {
+    for (const one of shown) {
+      const [{ time }, value] = [one, valueOf(one)];
       const member = keys.reduce((within, key) => /** @type {Record<string, unknown> | undefined} */ (within)?.[key], value);
       if (isNumber(member) && !Number.isNaN(time)) points.push([time, Number(member)]);
     }

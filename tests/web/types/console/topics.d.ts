@@ -12,25 +12,41 @@ interface Branch {
   path: string;
   name?: string;
   level: number;
+  parent?: Branch;
   children: Branch[];
   type?: Api.TopicType;
   size?: number;
-  /** Its value on one line, once it has been asked for. */
+  /** Its value on one line. */
   value?: string;
   /** The number of its topics, as text. */
   topics?: string;
-  /** The sizes of its children. */
-  sizes?: Promise<Answer.To['branches'] | undefined>;
-  /** Where the next page of its children begins. */
-  next?: string;
-  /** Of the row for more children: whose they are. */
-  rest?: Branch;
+  /** When the topics of its children may be counted again. */
+  countAt?: number;
+  /** How many pages of its children are shown. */
+  pages: number;
+  hasMore?: boolean;
+  /** It is the row that reads more children of its parent. */
+  isRest?: boolean;
   isBranch?: boolean;
   isOpen?: boolean;
-  isLoading?: boolean;
+  /** It has been in view during a read. */
+  isRead?: boolean;
 }
 
-/** `pages/topics.mjs`. */
+/** `parts/json.mjs`: a member of an object or array, and its JSON text. */
+interface Member {
+  name: string;
+  text: string;
+}
+
+/** `parts/shell.mjs`: a value to set. With a version, the topic must still have it; with null, it must have no value. */
+interface Draft {
+  type: string;
+  text: string;
+  version?: Position | null;
+}
+
+/** `parts/watched.mjs`. */
 interface LiveValue {
   path: string;
   value?: unknown;
@@ -44,6 +60,11 @@ declare namespace Answer {
   interface Row {
     size?: number;
     path: string;
+    /** The identifier of the topic. */
+    topic: string;
+    /** For a derived topic: the name of its view, and the path of its source. */
+    view?: string;
+    source?: string;
     type: Api.TopicType;
     value?: unknown;
     version?: Position;
