@@ -1,123 +1,120 @@
 // Who may do what: principals, roles and permissions, one question answered with its rule, and the script editor.
 
-import { article, bar, button, clock, field, fill, h, into, problemText } from '../parts/dom.mjs';
-import { ask } from '../parts/dialog.mjs';
+import { article, bar, clock, count, field, fill, h, say } from '../parts/dom.mjs';
+import { PASSING, sentence } from '../parts/errors.mjs';
+import { live } from '../parts/live.mjs';
 import { address, change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
-import { principalActs, unquoted } from './principals.mjs';
+import { listing, statements } from '../security/difference.mjs';
+import { editor } from '../security/editor.mjs';
+import { listed, readRules } from '../security/rules.mjs';
+import { principalActs } from './principals.mjs';
+
+const PERMISSIONS_MAX = 200;
+/** A page of the rules that starts here has only their version. */
+const END = 2 ** 32 - 1;
 
 /** @type {MakePage} */
-export function security({ read }) {
-  const [problem, wrong, title, answer, result] = [problemText(), problemText(), h('p'), h('output'), h('output')];
-  let version = 0;
+export function security(context) {
+  const [title, chosen, more, script] = [h('p'), h('p', { class: 'wrap' }), h('p', { class: 'quiet' }), h('section', { class: 'detail' })];
+  const search = h('input', { type: 'search', oninput: draw });
+  const [acts, scripts, asked] = [principalActs(context), editor(context), question(context)];
+  /** @type {Params} */
+  let parameters = {};
+  /** @type {{ rules: Security.Rules, changes: Answer.Revision[] } | undefined} */
+  let shown;
 
-  const long = { long: true };
-  /** @type {Table<string[]>} */
+  /** @type {Table<Security.Principal>} */
   const principals = table('Principals', [
-    ['Principal', (one) => unquoted(one[0]), { href: (one) => address('security', { principal: unquoted(one[0]) }) }],
-    ['Roles', (one) => names(one[2]).join(', ')], ['Changed only by', 3],
-  ], { ...long, key: (one) => one[0] });
-  /** @type {Map<string, string[]>} */
-  let roles = new Map();
-  const acts = principalActs(async (statement) => {
-    await read({ change_security: { id: randomId(), script: statement, replaces: false, check: false } });
-    await load();
-  }, (name) => roles.get(name));
+    ['Principal', (one) => listed(one.name), { href: (one) => address('security', { principal: one.name }) }],
+    ['Roles', (one) => listed(...one.roles)], ['Changed only by', 'lockedBy'],
+  ], { long: true, key: (one) => one.name });
   /** @type {Table<string[]>} */
-  const permissions = table('Permissions', [['Role', 0], ['Where', 1], ['Permissions', 2]], long);
+  const permissions = table('Permissions', [['Role and place', 0, { mark: () => 'wrap' }], ['Permissions', 1, { mark: () => 'wrap' }]]);
   /** @type {Table<Answer.Revision>} */
   const revisions = table('Changes', [
-    ['Version', 'version'], ['Time', (one) => clock(one.wall_time_ms)], ['By', 'principal'], ['Script', 'script'],
-  ], long);
+    ['Version', 'version', { href: (one) => address('security', { revision: `${one.version}` }) }], ['Time', (one) => clock(one.wall_time_ms)],
+    ['By', (one) => one.principal || 'the cluster'], ['Script', (one) => (one.replaces ? 'Replaced all rules' : one.script.slice(0, 200))],
+  ], { long: true, key: (one) => `${one.version}` });
 
-  const [principal, permission, path] = [h('input', { placeholder: '(anonymous)' }), h('input', { required: true }), h('input')];
-  const question = () => change({ principal: principal.value, permission: permission.value, path: path.value });
-  const script = h('textarea', { rows: 12, placeholder: 'add principal "dashboard" "its password" ["CLIENT"]' });
-  const [replaces, chosen] = [h('input', { type: 'checkbox' }), h('input', { type: 'number', min: 0, value: 0 })];
-
-  /** The script that makes the rules of a version; none: of the newest. @param {number} [wanted] */
-  async function rules(wanted) {
-    let text = '';
-    for (let from = 0; ;) {
-      const part = await read({ security_rules: { version: wanted, from } });
-      text += part.script;
-      if (!part.next) return { text, version: part.version };
-      [wanted, from] = [part.version, part.next];
-    }
+  async function read() {
+    const { version } = await context.read({ security_rules: { from: END } });
+    if (version === shown?.rules.version) return shown;
+    return { rules: await readRules(context), changes: (await context.read('security_revisions')).revisions.reverse() };
   }
 
-  async function load() {
-    const now = await rules();
-    version = now.version;
-    fill(title, `The rules have version ${version}.`);
-    const parsed = now.text.trim().split('\n').map(parse);
-    const named = parsed.filter((rule) => rule.length > 3);
-    roles = new Map(named.map((one) => [unquoted(one[0]), names(one[2])]));
-    principals.show(named);
-    permissions.show(parsed.filter((rule) => rule.length === 3));
-    revisions.show((await read('security_revisions')).revisions.reverse());
+  function draw() {
+    if (!shown) return;
+    const { rules, changes } = shown;
+    const matches = (/** @type {string[]} */ texts) => texts.join(' ').toLowerCase().includes(search.value.trim().toLowerCase());
+    const [found, instead] = [rules.permissions.filter(matches), search.value && 'None matches the search.'];
+    say(title, `The rules have version ${rules.version}.`);
+    principals.show([...rules.principals.values()].filter((one) => matches([one.name, ...one.roles])), instead);
+    permissions.show(found.slice(0, PERMISSIONS_MAX), instead);
+    say(more, found.length > PERMISSIONS_MAX ? `These are the first ${PERMISSIONS_MAX} of ${count(found.length)} rules. Search for the others.` : '');
+    revisions.show(changes);
+    const principal = rules.principals.get(parameters.principal ?? '');
+    say(chosen, principal ? `${listed(principal.name)} has these roles: ${listed(...principal.roles)}.` : '');
+    const revision = changes.find((one) => `${one.version}` === parameters.revision);
+    fill(script, parameters.revision && [h('h2', `Script of version ${parameters.revision}`),
+      revision ? listing(statements(revision.script)) : h('p', 'The cluster does not keep this change.')]);
   }
 
-  /** One that is sent twice changes the rules once. @param {boolean} check */
-  async function send(check) {
-    const changed = await read({ change_security: {
-      id: randomId(), script: script.value, replaces: replaces.checked, expected: version, check, warns: true,
-    } });
-    const { version: now, warnings } = typeof changed === 'number' ? { version: changed, warnings: [] } : changed;
-    const warned = warnings.map((warning) => ` Warning: ${warning}.`).join('');
-    fill(result, (check ? `The script is valid for version ${now} of the rules.` : `The rules have version ${now}.`) + warned);
-    return warned;
-  }
-  const check = async () => { await send(true); };
+  const lists = live([title, asked.element, h('div', { class: 'bar' }, field('Search principals and rules', search)), principals.element, chosen,
+    acts.element, permissions.element, more, revisions.element, script, scripts.element], read, (now) => {
+    if (now === shown) return;
+    shown = now;
+    scripts.show(now.rules);
+    draw();
+  });
 
-  async function apply() {
-    const warned = await send(true);
-    ask('Apply the script', h('p', (replaces.checked ? 'The script replaces ALL rules.' : 'The script changes some of the rules.') + warned), 'Apply', async () => {
-      await send(false);
-      await load();
-    });
-  }
-
-  async function edit() {
-    script.value = (await rules(Number(chosen.value))).text;
-    replaces.checked = true;
-  }
-
-  load().catch(into(problem));
   return {
-    element: article('Security', problem, title, h('h2', 'Who may do what'),
-      bar(question, field('May', principal), field('do', permission), field('at', path), h('button', 'Ask'), answer),
-      principals.element, acts.element, permissions.element, revisions.element, h('h2', 'Script editor'),
-      field('Script', script, 'One statement per line. The script is applied atomically.'),
-      h('label', replaces, ' Replace all rules, including principals'),
-      wrong, result, h('div', { class: 'bar' }, button('Check', check, wrong), button('Apply …', apply, wrong), field('Version', chosen),
-        button('Edit the rules of this version', edit, wrong))),
+    element: article('Security', lists.element),
     update(now) {
-      principal.value = now.principal ?? '';
-      acts.choose(principal.value);
-      path.value = now.path ?? '';
-      permission.value = now.permission ?? 'READ_TOPIC';
-      if (!now.permission) return;
-      read({ decide: { principal: principal.value, permission: permission.value, path: now.path } }).then(({ permitted, rule, roles }) =>
-        fill(answer, h('b', permitted ? 'Yes' : 'No'), `: ${rule}. Roles: ${roles.join(', ')}.`)).catch(into(answer));
+      parameters = now;
+      acts.choose(now.principal ?? '');
+      asked.update(now);
+      draw();
+      if (now.revision) script.scrollIntoView({ block: 'nearest' });
     },
   };
 }
 
-const NAME = '"((?:[^"\\\\]|\\\\.)*)"';
-const PRINCIPAL = new RegExp(`^add principal ${NAME} hash ${NAME} \\[(.*?)\\](?: locked by ${NAME})?$`);
-const ROLE = new RegExp(`^set ${NAME} (?:(?:path|template) ${NAME} permissions|(permissions|default path permissions|includes)) \\[(.*)\\]$`);
-/** @type {Record<string, string>} */
-const PLACES = { permissions: 'the whole cluster', 'default path permissions': 'paths without a rule', includes: 'includes the roles' };
+/** The form "Who may do what". Its answer repeats the question, because the fields may have been edited since. @param {Context} context */
+function question({ read }) {
+  const [principal, permission, path] = [h('input', { placeholder: '(anonymous)' }), h('input', { required: true }), h('input')];
+  const answer = h('output', { class: 'wrap' });
+  /** @type {Params} */
+  let asked = {};
 
-/** The names in a list of a statement. @param {string} list */
-const names = (list) => Array.from(list.matchAll(new RegExp(NAME, 'g')), ([, name]) => unquoted(name));
-const randomId = () => String(Math.floor(Math.random() * 2 ** 53));
+  async function decide() {
+    const { principal: who = '', permission: what, path: where } = asked;
+    try {
+      const { permitted, rule, roles } = await read({ decide: { principal: who, permission: what, path: where } });
+      const deed = `${who ? listed(who) : 'an anonymous client'} may ${permitted ? '' : 'not '}${what}${where ? ` at ${where}` : ''}`;
+      return [permitted ? 'Yes' : 'No', `, ${deed} (${rule}). Roles: ${listed(...roles)}.`];
+    } catch (error) {
+      // A refusal, for example of a principal that was removed, replaces the former answer.
+      const { code } = /** @type {Failure} */ (error);
+      if (!code || PASSING.includes(code)) throw error;
+      return ['', sentence(error)];
+    }
+  }
 
-/** A statement as the cluster prints it: the parts of a principal, or a row of the permissions. @param {string} line */
-function parse(line) {
-  const [, ...principal] = PRINCIPAL.exec(line) ?? [];
-  const [, role, path, kind, permissions] = ROLE.exec(line) ?? [];
-  if (principal.length) return principal;
-  return role ? [role, path ?? PLACES[kind], permissions || 'none'] : ['–', 'other rule', line];
+  const decided = live(answer, decide, ([verdict, reason]) => {
+    if (answer.textContent !== verdict + reason) fill(answer, h('b', verdict), reason);
+  });
+  const submit = () => change({ principal: principal.value, permission: permission.value, path: path.value, revision: '' });
+  decided.element.hidden = true;
+  return {
+    element: h('section', h('h2', 'Who may do what'),
+      bar(submit, field('May', principal), field('do', permission), field('at', path), h('button', 'Ask')), decided.element),
+    /** @param {Params} now */
+    update(now) {
+      asked = now;
+      [principal.value, permission.value, path.value] = [now.principal ?? '', now.permission ?? 'READ_TOPIC', now.path ?? ''];
+      decided.element.hidden = !now.permission;
+      decided.restart();
+    },
+  };
 }
