@@ -1,6 +1,7 @@
 """A worker that streams an answer to each message that begins with @bot. Arguments: the data folder, and the nodes."""
 
 import asyncio
+import re
 import sys
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -10,6 +11,7 @@ from pathlib import Path
 import quorate
 from outages import persist
 
+MENTION = re.compile(r"@bot([ ,:]|\Z)")
 QUESTION_LENGTH_MAX = 10_000
 
 
@@ -40,11 +42,11 @@ class Bot:
                     self._consider(event.path, int(event.headers["$sequence"]), event.value)
 
     def _consider(self, series: str, sequence: int, message: object) -> None:
-        path = f"{series.removesuffix('/messages')}/answers/{sequence}"
+        path = f"answers/{series.split('/')[1]}/{sequence}"
         match message:
-            case {"text": str(text)} if text.startswith("@bot") and path not in self._answering:
+            case {"text": str(text)} if MENTION.match(text) and path not in self._answering:
                 self._answering.add(path)
-                self._tasks.create_task(self._answer(path, text.removeprefix("@bot")[:QUESTION_LENGTH_MAX]))
+                self._tasks.create_task(self._answer(path, MENTION.sub("", text, count=1)[:QUESTION_LENGTH_MAX]))
 
     async def _answer(self, path: str, question: str) -> None:
         try:

@@ -21,8 +21,10 @@ class Rooms:
                 sender = request.properties["$Principal"].removeprefix("chat:")
                 try:
                     await self._change(sender, request.value)
-                except (ValueError, quorate.QuorateError) as error:
+                except ValueError as error:
                     request.reject(str(error))
+                except quorate.QuorateError as error:
+                    request.reject(f"The backend could not finish the change: {error}")
                 else:
                     request.respond(True)
 
@@ -33,16 +35,18 @@ class Rooms:
             ):
                 path = f"rooms/{room}/members"
             case _:
-                raise ValueError("a name has 1 to 20 lower-case letters and digits")
-        # Whoever names a room first is its first member.
-        members = set(await self._client.get(path, [sender], read="linearizable"))
-        if sender not in members:
-            raise ValueError(f"the room {room} exists, and only its members can add you")
-        if user != sender and not await self._client.fetch(path):
-            raise ValueError(f"there is no room {room}")
+                raise ValueError("A name has 1 to 20 lower-case letters and digits.")
+        members = set(await self._client.get(path, [], read="linearizable"))
+        if members and sender not in members:
+            raise ValueError(f"The room {room} exists, and only its members can add you.")
+        if not members:
+            if user != sender:
+                raise ValueError(f"There is no room {room}.")
+            # Whoever names a room first is its first member, and must not see the remains of an interrupted deletion.
+            await self._delete(room)
         rooms = set(await self._client.get(f"memberships/{user}", [], read="linearizable"))
         if joins and len(rooms) >= ROOMS_PER_USER:
-            raise ValueError(f"{user} is in too many rooms")
+            raise ValueError(f"{user} is in too many rooms.")
         await self._client.add(f"rooms/{room}/messages", properties=SERIES)
         # In this order, a room lists everybody who can read it, even if the backend stops in between.
         if joins:
@@ -51,6 +55,12 @@ class Rooms:
         else:
             await persist(partial(self._assign, user, sorted(rooms - {room})))
             await persist(partial(self._client.set, path, sorted(members - {user})))
+            if members <= {user}:
+                await self._delete(room)
+
+    async def _delete(self, room: str) -> None:
+        for selector in (f"?rooms/{room}//", f"?pictures/{room}//", f"?answers/{room}//", f"?read/.*/{room}"):
+            await persist(partial(self._client.remove, selector))
 
     async def _assign(self, user: str, rooms: list[str]) -> None:
         """New sessions take their rooms from the topic, so it is written first."""

@@ -1,58 +1,56 @@
 import { type ChangeEvent, type FormEvent, useRef, useState } from 'react';
 
+import { useAction } from './Action';
 import { TYPING_MS } from './Typing';
-import { type Membership, sendPicture, sendText } from './calls';
+import type { Membership } from './calls';
+import { enqueue } from './outbox';
 
-export function Composer(membership: Membership) {
-  const { session, room, user } = membership;
-  const [text, setText] = useState('');
-  const [pending, setPending] = useState<{ label: string }[]>([]);
-  const [failure, setFailure] = useState('');
+async function encode(file: File) {
+  if (file.size > 1_000_000) throw new Error('A picture can have at most 1 MB.');
+  await createImageBitmap(file).catch(() => Promise.reject(new Error('The file is not a picture.')));
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''));
+}
+
+export function Composer({ session, room, user }: Membership) {
+  const draft = `draft/${user}/${room}`;
+  const [text, setText] = useState(sessionStorage.getItem(draft) ?? '');
+  const { run, alert } = useAction();
   const announced = useRef(0);
-  const queue = useRef(Promise.resolve());
   const chooser = useRef<HTMLInputElement>(null);
 
-  function announce(isTyping: boolean) {
+  function type(value: string) {
+    setText(value);
+    sessionStorage.setItem(draft, value);
+    const isTyping = value !== '';
     if (isTyping && Date.now() - announced.current < TYPING_MS) return;
     announced.current = isTyping ? Date.now() : 0;
     // A late notice is worthless, so it is not repeated.
     session.publish(`rooms/${room}/typing/${user}`, isTyping, { timeout: TYPING_MS }).catch(() => {});
   }
 
-  /** Sends one message at a time, so that a retry cannot change their order. */
-  function enqueue(label: string, send: () => Promise<unknown>) {
-    const entry = { label };
-    setFailure('');
-    setPending((entries) => [...entries, entry]);
-    queue.current = queue.current.then(async () => {
-      await send().catch((error) => setFailure(`Sending “${label}” has failed: ${error.message}`));
-      setPending((entries) => entries.filter((other) => other !== entry));
+  function submit(event: FormEvent) {
+    event.preventDefault();
+    run(async () => {
+      if (text.trim()) enqueue({ user, room, text: text.trim() });
+      type('');
     });
   }
 
-  function type({ target }: ChangeEvent<HTMLInputElement>) {
-    setText(target.value);
-    announce(true);
-  }
-
-  function submit(event: FormEvent) {
-    event.preventDefault();
-    announce(false);
-    enqueue(text, () => sendText(membership, text));
-    setText('');
-  }
-
   function attach({ target }: ChangeEvent<HTMLInputElement>) {
-    for (const file of target.files ?? []) enqueue(file.name, () => sendPicture(membership, file));
+    for (const file of target.files ?? []) {
+      const message = { user, room, text: file.name };
+      const fail = (error: Error) => enqueue({ ...message, failure: `was not sent. ${error.message}` });
+      run(() => encode(file).then((base64) => enqueue({ ...message, base64 })).catch(fail));
+    }
     target.value = '';
   }
 
   return (
     <>
-      {pending.length > 0 && <small className="pending">Sending: {pending.map(({ label }) => label).join(' · ')}</small>}
-      {failure && <p role="alert">{failure}</p>}
+      {alert}
       <form onSubmit={submit}>
-        <input aria-label="Message" placeholder="Write a message, or ask @bot" required maxLength={10_000} value={text} onChange={type} />
+        <input aria-label="Message" placeholder="Write, or ask @bot" maxLength={10_000} value={text} onChange={({ target }) => type(target.value)} />
         <input ref={chooser} type="file" accept="image/png,image/jpeg,image/gif,image/webp" hidden onChange={attach} />
         <button type="button" onClick={() => chooser.current?.click()}>Picture</button>
         <button>Send</button>

@@ -1,23 +1,24 @@
-import { useState } from 'react';
-
+import { Action } from './Action';
 import { NameForm } from './NameForm';
 import { type Membership, setMember } from './calls';
 
-export function Members({ membership, members, online }: { membership: Membership; members: string[]; online: string[] }) {
-  const [failure, setFailure] = useState<Error>();
-  const remove = (user: string) => setMember({ ...membership, user }, false).then(() => setFailure(undefined), setFailure);
+/** `online` is missing while the page cannot know who is online. */
+export function Members({ membership, members, online }: { membership: Membership; members: string[]; online?: string[] }) {
+  const leave = { text: 'Leave', question: `Leave #${membership.room}? When the last member leaves, the room and its messages are deleted.` };
   return (
     <aside>
       <h2>Members</h2>
       <ul>
         {members.map((user) => (
           <li key={user}>
-            <span>{user} {online.includes(user) ? <small className="online">online</small> : <small>away</small>}</span>
-            <button aria-label={`Remove ${user}`} onClick={() => remove(user)}>{user === membership.user ? 'Leave' : 'Remove'}</button>
+            <span>{user} {online && (online.includes(user) ? <small className="online">online</small> : <small>away</small>)}</span>
+            <Action
+              {...(user === membership.user ? leave : { text: 'Remove', label: `Remove ${user}`, question: `Remove ${user} from #${membership.room}?` })}
+              call={() => setMember({ ...membership, user }, false)}
+            />
           </li>
         ))}
       </ul>
-      {failure && <p role="alert">{failure.message}</p>}
       <NameForm label="New member" action="Add" submit={(user) => setMember({ ...membership, user }, true)} />
     </aside>
   );

@@ -1,4 +1,4 @@
-import { QuorateError, type Session, type Step } from 'quorate';
+import { QuorateError, type Session } from 'quorate';
 
 export interface Membership {
   session: Session;
@@ -9,37 +9,30 @@ export interface Membership {
 /** Other members write these values, so the page trusts no field. */
 export type Message = { text?: unknown; picture?: unknown } | null;
 
-const TEMPORARY = ['Deadline', 'StaleRoles', 'RequestLost', 'RequestTimeout', 'NoHandler'];
-/** The cluster keeps an idempotency key for at least ten minutes. */
-const SEND_MS = 8 * 60_000;
+export const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
-async function retry(duration: number, call: () => Promise<unknown>) {
-  for (const end = Date.now() + duration; ; await new Promise((resolve) => setTimeout(resolve, 500))) {
+/** The session has ended (0 and 2xx), the cluster is unavailable (50x), or the backend has not answered (60x). */
+export function isTemporary(error: unknown) {
+  if (!(error instanceof QuorateError)) return false;
+  const { code, outcomeUnknown } = error;
+  return outcomeUnknown || code === 0 || (code >= 200 && code < 300) || [502, 503, 504, 505, 506, 602, 603, 604].includes(code);
+}
+
+/** The library's messages are meant for developers, so users get these sentences instead. */
+export function explain(error: Error) {
+  if (isTemporary(error)) return 'The chat has not answered. Check the result when you are online.';
+  if (error.name === 'PermissionDenied') return 'You are no longer a member of the room.';
+  if (error.name === 'QuotaExceeded') return 'The room has no space for it. Members can remove their own pictures.';
+  // The backend's reason follows the error code.
+  return error.name === 'RequestRejected' ? error.message.replace(/^.*?\(605\): /, '') : error.message;
+}
+
+export async function setMember({ session, room, user }: Membership, member: boolean) {
+  for (const end = Date.now() + 15_000; ; await pause(500)) {
     try {
-      return await call();
+      return await session.request('membership', { room, user, member }, { timeout: 10_000 });
     } catch (error) {
-      const isTemporary = error instanceof QuorateError && (error.outcomeUnknown || TEMPORARY.includes(error.name));
-      if (!isTemporary || Date.now() > end) throw error;
+      if (!isTemporary(error) || Date.now() > end) throw error;
     }
   }
-}
-
-export function setMember({ session, room, user }: Membership, member: boolean) {
-  return retry(15_000, () => session.request('membership', { room, user, member }, { timeout: 10_000 }));
-}
-
-export function sendText({ session, room }: Membership, text: string) {
-  const idempotencyKey = crypto.randomUUID();
-  return retry(SEND_MS, () => session.append(`rooms/${room}/messages`, { text }, { idempotencyKey }));
-}
-
-/** A picture has its own topic, so that the history loads quickly. */
-export async function sendPicture({ session, room, user }: Membership, file: File) {
-  if (file.size > 1_000_000) throw new Error('a picture can have at most 1 MB');
-  const picture = crypto.randomUUID();
-  const steps: Step[] = [
-    { set: `rooms/${room}/pictures/${user}/${picture}`, value: await file.arrayBuffer() },
-    { set: `rooms/${room}/messages`, value: { picture }, create: false },
-  ];
-  return retry(SEND_MS, () => session.transact(steps, { idempotencyKey: picture }));
 }

@@ -3,7 +3,7 @@ import { StrictMode } from 'react';
 import { createRoot } from 'react-dom/client';
 
 import { Chat } from './Chat';
-import { NameForm } from './NameForm';
+import { NAME, NAME_RULE, NameForm } from './NameForm';
 
 async function ask<Answer>(method: string, path: string): Promise<Answer> {
   const response = await fetch(path, { method, signal: AbortSignal.timeout(10_000) });
@@ -20,11 +20,12 @@ function Application({ nodes, user }: { nodes: string[]; user: string }) {
   );
 }
 
-function Entrance() {
+function Entrance({ isRefused }: { isRefused: boolean }) {
   return (
     <div className="entrance">
       <h1>Chat</h1>
       <NameForm label="Your name" action="Enter" submit={async (name) => location.assign(`?user=${name}`)} />
+      {isRefused && <p role="alert">{NAME_RULE}</p>}
     </div>
   );
 }
@@ -32,5 +33,5 @@ function Entrance() {
 const user = new URLSearchParams(location.search).get('user');
 const nodes = await ask<string[]>('GET', '/nodes');
 createRoot(document.getElementById('root')!).render(
-  <StrictMode>{user ? <Application nodes={nodes} user={user} /> : <Entrance />}</StrictMode>,
+  <StrictMode>{user && NAME.test(user) ? <Application nodes={nodes} user={user} /> : <Entrance isRefused={user !== null} />}</StrictMode>,
 );

@@ -1,16 +1,18 @@
 // Two users chat behind nginx, through node kills, a sleep and a slow link. `../run` has started the example.
-// The sleep lasts until the session has expired. QUORATE_SCREENSHOT names a picture to save.
+// The sleep lasts until the session has expired. QUORATE_SCREENSHOTS names a folder for pictures of the page.
 
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { connect } from '../../../../clients/javascript/quorate.mjs';
 import { startNginx } from './nginx.mjs';
+import * as outbox from './outbox.mjs';
+import { asProgram, ticketOf } from './program.mjs';
+import * as rooms from './rooms.mjs';
 import { Visitor } from './visitor.mjs';
 
-const { EXAMPLE, CHAT_PORT, CHAT_PROXY, QUORATE_BASE_PORT, QUORATE_SCREENSHOT } = process.env;
+const { EXAMPLE, CHAT_PORT, CHAT_PROXY, QUORATE_BASE_PORT } = process.env;
 const base = Number(QUORATE_BASE_PORT);
 const proxy = new URL(CHAT_PROXY);
 const nodes = [base + 3, base + 13, base + 23];
@@ -18,15 +20,6 @@ const ann = new Visitor();
 const bob = new Visitor();
 /** The texts of the room `team`, in order. */
 const said = Array.from({ length: 60 }, (_, number) => `Message ${number}`);
-
-/** @param {string} user */
-const ticketOf = async (user) => (await fetch(`http://127.0.0.1:${CHAT_PORT}/ticket?user=${user}`, { method: 'POST' })).json();
-
-/** @param {string} user @param {(session: import('../../../../clients/javascript/quorate.mjs').Session) => Promise<unknown>} act */
-async function asProgram(user, act, ticket = () => ticketOf(user)) {
-  const session = await connect(`http://127.0.0.1:${nodes[0]}`, { ticket });
-  await act(session).finally(() => session.close());
-}
 
 /** @param {Visitor} speaker @param {string} text */
 async function tell(speaker, text, listeners = [ann, bob]) {
@@ -45,11 +38,12 @@ async function roomsAndHistory() {
     await Promise.all(said.map((text) => session.append('rooms/team/messages', { text })));
     for (const room of ['news', 'secret']) await session.append(`rooms/${room}/messages`, { text: `Only in ${room}` });
   });
-  await bob.click('#team 60');
+  await bob.click('#team 50+');
   await bob.sees(said.at(-1));
   assert.deepEqual(await bob.messages(), said.slice(-50));
   await bob.click('Show earlier messages');
   await bob.sees(said[0]);
+  await bob.sees('This is the start of the room.');
   await bob.field('Message').fill('Hel');
   await ann.sees('bob is typing…');
   await ann.sees('bob online');
@@ -107,7 +101,7 @@ async function slowLink() {
   const buffer = Buffer.concat([await ann.page.locator('nav').screenshot(), randomBytes(750_000)], 750_000);
   const { length: sockets } = bob.sockets;
   bob.link.rate = 50_000;
-  await bob.page.locator('[type=file]').setInputFiles({ name: 'rooms.png', mimeType: 'image/png', buffer });
+  await bob.attach('rooms.png', buffer);
   const sizeAt = ({ page }) => page.getByAltText('Picture from bob').evaluate(async (image) => {
     await image.decode();
     return (await (await fetch(image.src)).blob()).size;
@@ -122,8 +116,8 @@ async function slowLink() {
 
 async function removal() {
   for (const visitor of [ann, bob]) assert.deepEqual(await visitor.messages(), said);
-  if (QUORATE_SCREENSHOT) await bob.page.screenshot({ path: QUORATE_SCREENSHOT });
-  await ann.click('Remove bob');
+  await bob.photograph('online');
+  await ann.confirm('Remove bob');
   await ann.page.getByLabel('Remove bob').waitFor({ state: 'detached' });
   // A program keeps its subscription after a removal, whereas the page gives it up.
   await ann.submit('New member', 'eve');
@@ -132,7 +126,7 @@ async function removal() {
   await asProgram('eve', async (session) => {
     const texts = [];
     await new Promise((resolve, reject) => session.on('?rooms/.*/messages', (_, value) => texts.push(value?.text), reject, resolve));
-    await ann.click('Remove eve');
+    await ann.confirm('Remove eve');
     await ann.page.getByLabel('Remove eve').waitFor({ state: 'detached' });
     await tell(ann, 'After the removal', [ann]);
     await assert.rejects(session.series('rooms/team/messages'), { name: 'PermissionDenied' });
@@ -158,11 +152,12 @@ const nginx = startNginx(`${EXAMPLE}/data/nginx`, { proxy: Number(proxy.port), a
 try {
   await ann.enter(proxy, 'ann', base + 42);
   await bob.enter(proxy, 'bob', base + 43);
-  for (const step of [roomsAndHistory, nodeKills, sleep, slowLink, removal]) {
-    console.log(`- ${await step()} (at ${Math.round(performance.now() / 1_000)} s)`);
+  for (const step of [roomsAndHistory, nodeKills, sleep, slowLink, removal, ...outbox.steps, ...rooms.steps]) {
+    console.log(`- ${await step(ann, bob)} (at ${Math.round(performance.now() / 1_000)} s)`);
     for (const { page, faults } of [ann, bob]) assert.deepEqual([...faults, ...(await page.getByRole('alert').allTextContents())], []);
   }
 } catch (error) {
+  for (const { page } of [ann, bob]) console.error((await page?.locator('main').innerText().catch(String))?.slice(-1_000));
   for (const { received, faults } of [ann, bob]) console.error(faults, received.replace(/^\{"(beat"|r":0,).*\n/gm, '').slice(-1_500));
   throw error;
 } finally {

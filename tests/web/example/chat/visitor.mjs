@@ -13,16 +13,27 @@ export class Visitor {
   async enter(proxy, name, port) {
     this.link = await Relay.start(Number(proxy.port), port);
     this.browser = await launch([`--host-resolver-rules=MAP ${proxy.host} 127.0.0.1:${port}`, '--no-proxy-server']);
-    this.page = await this.browser.newPage({ ignoreHTTPSErrors: true, viewport: { width: 1100, height: 700 } });
+    await this.#open(await this.browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 1280, height: 720 } }), proxy.href);
+    await this.submit('Your name', name);
+    await this.sees(`Live as ${name}`);
+  }
+
+  /** Another tab, which shares the browser's storage and link. @param {string} address relative to this page */
+  async openTab(address) {
+    const tab = Object.assign(new Visitor(), { faults: this.faults });
+    await tab.#open(this.page.context(), new URL(address, this.page.url()).href);
+    return tab;
+  }
+
+  async #open(context, url) {
+    this.page = await context.newPage();
     this.page.setDefaultTimeout(60_000);
     this.page.on('pageerror', (error) => this.faults.push(String(error)));
     this.page.on('websocket', (socket) => {
       this.sockets.push(new URL(socket.url()).host);
       socket.on('framereceived', ({ payload }) => (this.received += payload));
     });
-    await this.page.goto(proxy.href);
-    await this.submit('Your name', name);
-    await this.sees(`Live as ${name}`);
+    await this.page.goto(url);
   }
 
   /** @param {string} name @param {string} text */
@@ -47,7 +58,33 @@ export class Visitor {
     return this.page.getByRole('button', { name }).click();
   }
 
-  /** @param {string} text */
+  /** Clicks a button, and agrees to its question. @param {string} name */
+  confirm(name) {
+    this.page.once('dialog', (dialog) => dialog.accept());
+    return this.click(name);
+  }
+
+  /** @param {string} name @param {Buffer} buffer */
+  attach(name, buffer) {
+    return this.page.locator('[type=file]').setInputFiles({ name, mimeType: 'image/png', buffer });
+  }
+
+  /** Cuts the network silently, and waits until the page says so. */
+  async goOffline() {
+    this.link.isFrozen = true;
+    await this.sees(/^Offline/);
+  }
+
+  /** Saves a wide and a narrow picture in the folder QUORATE_SCREENSHOTS, if that is set. @param {string} name */
+  async photograph(name) {
+    const folder = process.env.QUORATE_SCREENSHOTS;
+    for (const [width, height] of folder ? [[390, 844], [1280, 720]] : []) {
+      await this.page.setViewportSize({ width, height });
+      await this.page.screenshot({ path: `${folder}/${name}-${width}.png`, fullPage: true });
+    }
+  }
+
+  /** @param {string | RegExp} text */
   sees(text) {
     return this.page.getByText(text, { exact: true }).first().waitFor();
   }
