@@ -70,7 +70,7 @@ function Picture({ path, sender, remove }: { path: string; sender: string; remov
     setUrl(created);
     return () => URL.revokeObjectURL(created);
   }, [bytes]);
-  if (!bytes || !url) return <div><small>{loading || bytes ? 'Loading a picture…' : 'The picture has been removed.'}</small></div>;
+  if (!bytes || !url) return <div><small>{loading || bytes ? 'Loading a picture…' : 'The picture is no longer available.'}</small></div>;
   return (
     <>
       <img src={url} alt={`Picture from ${sender}`} />

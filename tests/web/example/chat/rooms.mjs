@@ -79,7 +79,7 @@ async function fullRoom(ann) {
   await ann.say('Text still fits');
   await ann.sees('Text still fits');
   await ann.confirm('Remove the picture');
-  await ann.sees('The picture has been removed.');
+  await ann.sees('The picture is no longer available.');
   await ann.attach('third.png', picture);
   await ann.sees('Remove the picture');
   return 'a room full of pictures took text, and a picture after another was removed';
