@@ -64,7 +64,6 @@ export function topic(context) {
   let shown;
   /** @type {ReturnType<typeof follow> | undefined} */
   let followed;
-  let isNew = false;
   const piece = live(body, () => context.read({ fetch: { selector: `>${shown}`, values: 0, properties: true } }), ({ rows: [row] }) => {
     // A topic that was removed and added again is another one, perhaps of another type.
     if (!row || row.topic !== followed?.id) {
@@ -73,11 +72,6 @@ export function topic(context) {
       fill(body, followed?.content ?? h('p', 'There is no topic at this path.'));
     }
     followed?.show(row);
-    // On a narrow screen, the topic is below the tree.
-    if (isNew && element.offsetTop > /** @type {HTMLElement} */ (element.previousElementSibling).offsetTop) {
-      requestAnimationFrame(() => element.scrollIntoView());
-    }
-    isNew = false;
   });
 
   function restart() {
@@ -91,10 +85,14 @@ export function topic(context) {
     /** Shows a topic, or none. @param {string} [path] */
     show(path) {
       if (path === shown) return;
-      [shown, isNew] = [path, true];
+      shown = path;
       fill(heading, path);
       fill(element, path && [heading, piece.element]);
       restart();
+      // On a narrow screen, the topic is below the tree. It needs its height before its content has arrived.
+      const isBelow = element.offsetTop > /** @type {HTMLElement} */ (element.previousElementSibling).offsetTop;
+      element.style.minHeight = isBelow ? '100vh' : '';
+      if (isBelow) element.scrollIntoView();
     },
   };
 }
