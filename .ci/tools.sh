@@ -14,7 +14,7 @@ need() {
 }
 
 need_all() {
-    need basics python node java go chromium promtool mosquitto haproxy nginx mbedtls packaging helm
+    need basics python node java go chromium firefox promtool mosquitto haproxy nginx mbedtls packaging helm
 }
 
 # `exclusively LOCK COMMAND…` runs a command while no other process has the same lock.
@@ -87,7 +87,7 @@ install_python() {
 install_node() {
     command -v npm >/dev/null || debian_packages nodejs npm
     once "$QUORATE_MODULES/node_modules" "$(node --version)" \
-        npm install --silent --no-audit --no-fund --prefix "$QUORATE_MODULES" playwright-core@1 axe-core@4 \
+        npm install --silent --no-audit --no-fund --prefix "$QUORATE_MODULES" playwright-core@1 puppeteer-core@24 axe-core@4 \
         eslint@9 @eslint/js@9 globals@16 typescript@5 @types/node@20 mqtt@5 oidc-provider@8 \
         react@19 react-test-renderer@19 @types/react@19
 }
@@ -113,6 +113,10 @@ install_rumqttc() {
 
 install_chromium() {
     debian_packages chromium
+}
+
+install_firefox() {
+    debian_packages firefox-esr
 }
 
 install_promtool() {
