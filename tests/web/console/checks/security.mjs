@@ -70,8 +70,10 @@ test('a change of the own password is not called refused when it ends the login'
   await own.button('Set password …').click();
   await own.dialog.getByText('you will be logged out').waitFor();
   await own.dialog.getByLabel('New password').fill('the second password');
-  assert.match(await own.confirm('Set'), /The password is set|Your login ended before the answer/);
+  await own.button('Set').click();
   await own.button('Log in').waitFor();
+  await own.page.locator('.results .waiting').waitFor({ state: 'detached' });
+  assert.doesNotMatch((await own.results.allTextContents()).join(), /Refused/);
   await cluster.connect({ principal: 'self', password: 'the second password' });
   await own.close();
 });
