@@ -76,7 +76,7 @@ async function absentDevice({ page, step, inspect, row, finding, tile, check, ca
   await finding('No stored topic that you may read matches “$share/doors/alrams”.');
   await row('Subscriptions', 'cmd/+/door-7/#12yes');
   await row('Subscriptions', /firmware\/#21 \(1 withheld\)nofirmware is the nearest/);
-  await page.getByText(/from n2 \(the client disconnected\)\.$/).waitFor();
+  await page.getByText(/from n2 \(the client disconnected, after a refusal: subscription to payroll.*\)\.$/).waitFor();
   await page.getByText(/^\$StartTime.*\d\d:\d\d:\d\d$/).waitFor();
   await check('cmd/door-7', 'No subscription of the client matches');
   await check('/cmd/a/door-7', 'No subscription of the client matches “/cmd');

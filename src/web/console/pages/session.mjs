@@ -1,13 +1,15 @@
 // One session: why its client may receive no messages, its traffic, its subscriptions and its properties.
 
-import { bar, button, clock, count, facts, field, fill, h, problemText, span } from '../parts/dom.mjs';
-import { counted, findings, topicFindings } from '../parts/findings.mjs';
+import { act } from '../parts/changes.mjs';
+import { bar, clock, count, counted, facts, field, fill, h, problemText, span } from '../parts/dom.mjs';
+import { sentence } from '../parts/errors.mjs';
+import { findings, reasonOf, topicFindings } from '../parts/findings.mjs';
 import { sessionOf } from '../parts/lags.mjs';
+import { live } from '../parts/live.mjs';
 import { change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
 import { disconnections } from './disconnections.mjs';
 
-const REFRESH_MS = 3000;
 const TIMES = ['$StartTime', '$ExpiryTime'];
 const ACCESS = { all: ['yes', 'good'], some: ['depends on the topic', 'warning'], none: ['no', 'bad'] };
 
@@ -21,7 +23,7 @@ const pathOfName = (name) => name.split('/').map((level) => level.replace(/^%*$/
  * Merges the reports of the members. Counters begin again with each connection, so `before` counts only for the same one.
  * @param {Answer.Texts} answer @param {Answer.Connection} [before] @returns {Activity}
  */
-export function activityOf({ nodes }, before) {
+function activityOf({ nodes }, before) {
   const reports = nodes.filter(({ text }) => text).map(({ node, text }) => ({ node, ...JSON.parse(text) }));
   const [connection] = reports.flatMap((one) => one.connection ?? []).sort((one, other) => other.epoch - one.epoch);
   const ends = reports.flatMap(({ node, disconnection }) => (disconnection ? { ...disconnection, node } : []));
@@ -36,21 +38,21 @@ export function activityOf({ nodes }, before) {
 /** @param {string} name @param {Child} figure @param {Child} remark */
 const tile = (name, figure, remark) => [name, [h('b', figure), h('small', remark)]];
 
-/** @param {string} name @param {Activity | undefined} activity @param {Answer.Counter} counter @param {string} noun */
+/** @param {string} name @param {Activity} activity @param {Answer.Counter} counter @param {string} noun */
 function rateTile(name, activity, counter, noun) {
-  const { connection: now, previous } = activity ?? {};
+  const { connection: now, previous } = activity;
   const rate = now && previous && 1000 * (now[counter] - previous[counter]) / (now.uptime_ms - previous.uptime_ms);
   return tile(name, rate === undefined ? '–' : `${count(rate)}/s`, now && `${counted(now[counter], noun)} on this connection`);
 }
 
-/** @param {Answer.Listed} one @param {Answer.Explained} [explained] @param {Activity} [activity] */
-function tiles({ info, connected }, explained, activity) {
-  const { queue, expires_at_ms: expires } = explained ?? {};
-  const waiting = activity?.connection?.waiting_events;
-  const state = connected ? tile('State', 'Connected', `to ${info.node}`) : tile('State', 'Disconnected', expires && `expires ${clock(expires)}`);
+/** @param {Inspected} inspected @param {boolean} isOld */
+function tiles({ listed: { info, connected }, explained: { queue, expires_at_ms: expires }, activity }, isOld) {
+  const waiting = activity.connection?.waiting_events;
+  let state = connected ? tile('State', 'Connected', `to ${info.node}`) : tile('State', 'Disconnected', expires && `expires ${clock(expires)}`);
+  if (isOld || (connected && !activity.connection)) state = tile('State', 'Unknown', `last seen on ${info.node}`);
   const traffic = isMqtt(info) ? [
     tile('Queued messages', `${count(queue?.messages)}${queue?.is_cut ? '+' : ''}`, queue && `the limit is ${count(queue.messages_max)}`),
-    tile('In flight', count(activity?.connection?.in_flight), 'sent, not acknowledged'),
+    tile('In flight', count(activity.connection?.in_flight), 'sent, not acknowledged'),
     rateTile('To the client', activity, 'messages_sent', 'message'),
     rateTile('From the client', activity, 'messages_received', 'message'),
   ] : [
@@ -63,7 +65,7 @@ function tiles({ info, connected }, explained, activity) {
 
 /** @param {Answer.Listed} one @param {Activity} activity */
 function lastDisconnection({ info, connected }, { disconnection: last, silent }) {
-  const known = last ? `Last recorded disconnection: ${clock(last.at_ms)} from ${last.node} (${last.reason}).` : 'No disconnection is recorded.';
+  const known = last ? `Last recorded disconnection: ${clock(last.at_ms)} from ${last.node} (${reasonOf(last)}).` : 'No disconnection is recorded.';
   const repeated = last && last.count > 1 ? ` ${last.node} has counted ${count(last.count)} for this client.` : '';
   const isLost = !connected && (last?.session !== info.session || last.epoch !== info.epoch);
   return [known, repeated, isLost && ` The reason for the present absence is unknown; ${info.node} may have stopped.`,
@@ -86,7 +88,7 @@ function topicCount({ topics }) {
 
 /** @returns {Table<Answer.Subscription>} */
 const subscriptionTable = () => table('Subscriptions', /** @type {Table.Column<Answer.Subscription>[]} */ ([
-  ['Filter or selector', (one) => `${one.selects ? '' : 'not '}${one.filter}`, { mark: () => 'value', title: (one) => one.scope && `Scope: ${one.scope}` }],
+  ['Filter or selector', (one) => `${one.selects ? '' : 'not '}${one.filter}`, { mark: () => 'value wrap', title: (one) => one.scope && `Scope: ${one.scope}` }],
   ['QoS', (one) => (one.no_local ? `${one.qos}, No Local` : one.qos)],
   ['Stored topics', topicCount],
   ['May read', (one) => one.access && ACCESS[one.access][0], { mark: (one) => one.access !== null && ACCESS[one.access][1] }],
@@ -102,87 +104,64 @@ function redraw(place, content) {
 /** @param {Finding[]} found */
 const items = (found) => found.map(([level, text]) => h('li', { class: level }, text));
 
-/** @param {Context['read']} read @param {string} id @param {Action} closeSession */
+/** @param {Context['read']} read @param {string} id @param {(one: Answer.Listed) => void} closeSession */
 export function session(read, id, closeSession) {
-  const title = h('h2', id);
-  const problem = problemText();
+  const [title, problem, figures, ended, details] = [h('h2', id), problemText(), h('div'), h('p'), h('div')];
   const found = h('ul', { class: 'findings', 'aria-label': 'Findings' });
-  const figures = h('div');
-  const ended = h('p');
   const list = subscriptionTable();
-  const omitted = h('p', { class: 'quiet' });
   const path = h('input', { type: 'search' });
-  const verdict = h('ul', { 'aria-label': 'Topic check', 'aria-live': 'polite' });
-  const details = h('div');
-  const body = h('div', { hidden: true }, found, figures, ended, list.element, omitted,
-    bar(() => (path.value === checked ? check(path.value) : change({ topic: path.value })), field('Topic that the client should receive', path), h('button', 'Check')),
-    verdict, h('h2', 'Properties'), details, h('div', { class: 'bar' }, button('Close …', closeSession, problem, 'danger')));
-  /** @type {Answer.Listed | undefined} */
-  let listed;
-  /** @type {Answer.Explained | undefined} */
-  let explained;
-  /** @type {Activity | undefined} */
-  let activity;
+  const verdict = h('ul', { class: 'wrap', 'aria-label': 'Topic check', 'aria-live': 'polite' });
+  const present = h('div', found, figures, ended, list.element,
+    bar(() => change({ topic: path.value }), field('Topic that the client should receive', path), h('button', 'Check')),
+    verdict, h('h2', 'Properties'), details,
+    h('div', { class: 'bar' }, act('Close …', 'MODIFY_SESSION', () => last && closeSession(last.listed), problem)), problem);
+  const past = h('div', h('p', 'The session has ended.'), disconnections(read, () => id).element);
+  /** @type {Inspected | undefined} */
+  let last;
   let checked = '';
-  let isOpen = true;
 
+  /** The table and the check of a topic come from one answer, so that they agree. @returns {Promise<Inspected | undefined>} */
+  async function inspect() {
+    const [topic, listed] = [checked, await sessionOf(read, id)];
+    if (!listed) return undefined;
+    let failure = '';
+    const explain = (/** @type {string} */ at) => read({ explain_session: { session: id, topic: at || undefined } });
+    const { json: explained } = await explain(topic && isMqtt(listed.info) ? pathOfName(topic) : topic).catch((error) => {
+      if (!topic) throw error;
+      failure = sentence(error);
+      return explain('');
+    });
+    if (!explained) return undefined;
+    const activity = activityOf(await read({ session_activity: id }), last?.activity.connection);
+    return { listed, explained, activity, topic, verdict: explained.topic ? topicFindings(topic, explained.topic) : [['bad', failure]] };
+  }
+
+  /** It is also called every second, because data becomes old without an answer. */
   function draw() {
-    if (!listed) return;
-    body.hidden = false;
-    redraw(title, listed.info.properties.$ClientId ?? id);
-    redraw(figures, tiles(listed, explained, activity));
-    redraw(ended, activity && lastDisconnection(listed, activity));
-    redraw(details, properties(listed));
-    list.element.hidden = !explained;
-    if (!explained) return;
-    const { subscriptions, subscription_count: total } = explained;
-    const all = findings(explained, activity);
-    redraw(found, items(all.length ? all : [['good', 'No obstacle to delivery was found. Check a topic below to learn more.']]));
-    list.show(subscriptions);
-    redraw(omitted, [total > subscriptions.length && `The first ${subscriptions.length} of ${count(total)} are listed. `,
-      subscriptions.some((one) => one.selects && !one.access) && 'You need VIEW_SECURITY to see what the client may read.']);
+    if (!last) return;
+    const isOld = present.closest('.old, .stale') !== null;
+    const all = findings(last.explained, last.activity);
+    redraw(found, items(isOld ? [['warning', 'The present state is unknown, because this data is old.'], ...all.filter(([level]) => level !== 'good')] : all));
+    redraw(figures, tiles(last, isOld));
+    redraw(verdict, !isOld && checked !== '' && last.topic === checked && items(last.verdict));
   }
 
-  function showEnd() {
-    const past = disconnections(read);
-    isOpen = false;
-    body.hidden = false;
-    fill(body, h('p', 'The session has ended.'), past.element);
-    return past.show(id);
-  }
-
-  async function load() {
-    listed = await sessionOf(read, id);
-    if (!listed) return showEnd();
-    explained = (await read({ explain_session: { session: id } })).json ?? undefined;
-    // A member that is away delays the next answer.
-    if (!activity) draw();
-    activity = activityOf(await read({ session_activity: id }), activity?.connection);
-    return undefined;
-  }
-
-  async function follow() {
-    while (isOpen) {
-      if (!document.hidden) {
-        redraw(problem, await load().then(() => '', (error) => error.message));
-        draw();
-      }
-      await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
-    }
-  }
+  const piece = live([present, past], inspect, (now) => {
+    [last, present.hidden, past.hidden] = [now, !now, Boolean(now)];
+    if (!now) return;
+    redraw(title, now.listed.info.properties.$ClientId ?? id);
+    redraw(ended, lastDisconnection(now.listed, now.activity));
+    redraw(details, properties(now.listed));
+    list.show(now.explained.subscriptions);
+    draw();
+  });
 
   /** @param {string} topic */
-  async function check(topic) {
-    checked = topic;
-    path.value = topic;
-    fill(verdict);
-    if (!topic) return;
-    const result = await sessionOf(read, id)
-      .then((one) => read({ explain_session: { session: id, topic: one && isMqtt(one.info) ? pathOfName(topic) : topic } }))
-      .then(({ json }) => json?.topic && items(topicFindings(topic, json.topic)), (error) => items([['bad', error.message]]));
-    if (topic === checked) fill(verdict, result);
+  function check(topic) {
+    [checked, path.value] = [topic, topic];
+    draw();
+    piece.refresh();
   }
 
-  follow();
-  return { id, element: h('div', title, problem, body), check, close: () => { isOpen = false; } };
+  return { id, element: h('div', title, piece.element), check, draw };
 }

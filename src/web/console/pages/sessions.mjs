@@ -1,8 +1,9 @@
 // The search for sessions and for recent disconnections. `session.mjs` shows one session.
 
-import { article, bar, button, field, fill, h, into, problemText, span } from '../parts/dom.mjs';
-import { ask } from '../parts/dialog.mjs';
-import { lags, lagText } from '../parts/lags.mjs';
+import { act, ask } from '../parts/changes.mjs';
+import { article, bar, count, counted, field, fill, h, problemText, span, toggle } from '../parts/dom.mjs';
+import { findSessions, lags, lagText } from '../parts/lags.mjs';
+import { live } from '../parts/live.mjs';
 import { address, change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
 import { usage } from '../parts/usage.mjs';
@@ -10,19 +11,46 @@ import { disconnections } from './disconnections.mjs';
 import { session } from './session.mjs';
 
 const REFRESH_MS = 5000;
-/** A search that has read many pages of a large fleet rests so many times as long before it is refreshed. */
-const REST_PER_SEARCH = 10;
 /** Sessions that one command may name. */
 const COMMAND_SESSIONS_MAX = 1000;
-/** A search reads further pages of the server until it has found this many sessions. */
-const FOUND_MIN = 100;
+/** Sessions that the dialog names. */
+const NAMED_MAX = 10;
 const TOO_EXPENSIVE = 321;
+
+/** @param {Answer.Listed} one */
+const who = ({ info }) => info.principal || '(anonymous)';
+
+/** Closes exactly these sessions, also if others match by then. @param {Context['command']} command @param {Answer.Listed[]} some */
+function askToClose(command, some) {
+  const ids = some.map(({ info }) => info.session);
+  const names = some.slice(0, NAMED_MAX).map((one) => h('li', `${one.info.properties.$ClientId ?? one.info.session} of ${who(one)}`));
+  const content = [h('ul', { class: 'wrap' }, names, ids.length > NAMED_MAX && h('li', `and ${count(ids.length - NAMED_MAX)} more`)),
+    h('p', 'Their clients are disconnected and cannot resume them. Their subscriptions and queued messages are lost.')];
+  let [at, size, closed] = [0, COMMAND_SESSIONS_MAX, 0];
+  const done = () => `Closed ${counted(closed, 'session')}.`;
+  async function run() {
+    while (at < ids.length) {
+      try {
+        closed += (await command({ control_sessions: { sessions: ids.slice(at, at + size), control: 'close' } }))?.count ?? 0;
+        at += size;
+      } catch (caught) {
+        const error = /** @type {Failure} */ (caught);
+        if (error.code !== TOO_EXPENSIVE || size === 1) throw Object.assign(error, closed > 0 && { done: done() });
+        size >>= 1;
+      }
+    }
+    if (!closed) throw new Error(`${ids.length > 1 ? 'These sessions have' : 'This session has'} already ended.`);
+    return closed < ids.length ? `${done()} ${count(ids.length - closed)} had already ended.` : done();
+  }
+  ask({ title: `Close ${counted(ids.length, 'session')}`, content, verb: 'Close', run, typed: ids.length > 1 && String(ids.length) });
+}
 
 /** @type {MakePage} */
 export function sessions({ read, command, me }) {
-  const [problem, detail, first, last] = [problemText(), h('section', { class: 'detail' }), h('a', 'First page'), h('a', 'Next page')];
+  const [problem, first, last] = [problemText(), h('a', 'First page'), h('a', 'Next page')];
   const search = h('input', { type: 'search', placeholder: 'Client identifier, principal, address or property' });
   const filter = h('input', { type: 'search', placeholder: 'all, or: $Principal is "ann"' });
+  const typed = () => ({ text: search.value.trim(), filter: filter.value, after: '' });
   /** @type {Params} */
   let parameters = {};
   /** @type {Lags | undefined} */
@@ -31,12 +59,9 @@ export function sessions({ read, command, me }) {
   let shown = [];
   /** @type {ReturnType<typeof session> | undefined} */
   let opened;
-  let loads = 0;
-  let restsUntil = 0;
-  const past = disconnections(read);
 
   /** @param {Answer.Listed} one */
-  const started = ({ info }) => Number(info.properties.$StartTime);
+  const age = ({ info }) => Date.now() - Number(info.properties.$StartTime);
   /** A node that lists only its slowest sessions says nothing about the others. @param {Answer.Listed} one */
   const lagOf = ({ info, connected }) =>
     (connected ? measured?.behind.get(info.session) ?? (measured?.complete.has(info.node) ? { entries: 0 } : undefined) : undefined);
@@ -46,8 +71,6 @@ export function sessions({ read, command, me }) {
     return lag && (lag.entries ? lagText(lag) : 'none');
   }
 
-  /** @param {Answer.Listed} one */
-  const who = ({ info }) => info.principal || '(anonymous)';
   /** @type {Table<Answer.Listed>} */
   const list = table('Sessions', [
     ['Session', (one) => one.info.session, { href: (one) => address('sessions', { ...parameters, id: one.info.session }) }],
@@ -56,112 +79,57 @@ export function sessions({ read, command, me }) {
     ['Address', (one) => one.info.properties.$ClientIP],
     ['Node', (one) => one.info.node],
     ['State', (one) => (one.connected ? 'connected' : 'disconnected'), { mark: (one) => one.connected && 'good' }],
-    ['Age', (one) => span(Date.now() - started(one)), { value: (one) => Date.now() - started(one) || 0 }],
+    ['Age', (one) => span(age(one)), { value: (one) => age(one) || 0 }],
     ['Lag', behind, { value: (one) => lagOf(one)?.entries }],
     ['Selections', 'selections', { value: (one) => one.selections }],
     ['Roles', (one) => one.info.roles.join(', '), { mark: () => 'wrap' }],
   ], { key: (one) => one.info.session, mark: (one) => !one.connected && 'away' });
+  const drawList = () => list.show(shown, 'No session matches.');
 
-  /** @param {Params} wanted @param {string} [after] */
-  function page(wanted, after) {
-    const range = { after, filter: wanted.filter || undefined };
-    return wanted.text ? read({ find_sessions: { text: wanted.text, page: range } }) : read({ sessions: range });
-  }
-
-  /** @param {Params} wanted */
-  async function find(wanted) {
-    const found = [];
-    let next = wanted.after;
-    do {
-      const answer = await page(wanted, next);
-      if (wanted !== parameters) return;
-      found.push(...answer.sessions);
-      ({ next } = answer);
-    } while (next && found.length < FOUND_MIN);
-    shown = found;
-    list.show(found, 'No session matches.');
+  const found = live([list.element, first, ' ', last], () => findSessions(read, parameters), ({ sessions: some, next }) => {
+    shown = some;
+    drawList();
+    [first.hidden, last.hidden] = [!parameters.after, !next];
+    first.href = address('sessions', { ...parameters, after: '' });
+    last.href = address('sessions', { ...parameters, after: next });
     // A member that is away delays this answer, and a node of an earlier version refuses the read.
     lags(read).catch(() => undefined).then((now) => {
       measured = now;
-      list.show(shown, 'No session matches.');
+      drawList();
     });
-    fill(problem);
-    first.hidden = !parameters.after;
-    last.hidden = !next;
-    first.href = address('sessions', { ...wanted, after: '' });
-    last.href = address('sessions', { ...wanted, after: next });
+  }, REFRESH_MS);
+  const past = disconnections(read, () => parameters.text ?? '');
+
+  async function closeAll() {
+    const others = (await findSessions(read, typed(), Infinity)).sessions.filter(({ info }) => info.session !== me().session);
+    if (!others.length) throw new Error('There is nothing to close: no session of another client matches.');
+    askToClose(command, others);
   }
 
-  async function load() {
-    if (opened) return;
-    loads += 1;
-    const began = Date.now();
-    await Promise.all([find(parameters).catch(into(problem)), past.show(parameters.text ?? '')]);
-    restsUntil = began + REST_PER_SEARCH * (Date.now() - began);
-    loads -= 1;
-  }
-
-  /** All that the search and the filter match, but not the session of this page. @param {Params} wanted */
-  async function all(wanted) {
-    const found = [];
-    for (let after; ;) {
-      const { sessions: some, next } = await page(wanted, after);
-      found.push(...some.map((one) => one.info.session));
-      if (!next) return found.filter((id) => id !== me().session);
-      after = next;
-    }
-  }
-
-  const text = h('p', 'Their clients are disconnected and cannot resume them.');
-  /** @param {string[]} ids */
-  const close = (ids) => ask(`Close ${ids.length} ${ids.length === 1 ? 'session' : 'sessions'}`, text, 'Close', async () => {
-    for (let at = 0, size = COMMAND_SESSIONS_MAX; at < ids.length;) {
-      try {
-        await command({ control_sessions: { sessions: ids.slice(at, at + size), control: 'close' } });
-        at += size;
-      } catch (error) {
-        if (/** @type {Failure} */ (error).code !== TOO_EXPENSIVE || size === 1) throw error;
-        size >>= 1;
-      }
-    }
-    load();
-  }, ids.length > 1 && String(ids.length));
-
-  const back = h('a', 'Back to the list');
-  const single = h('div');
+  const [back, single, detail] = [h('a', 'Back to the list'), h('div'), h('section', { class: 'detail' })];
+  const largest = toggle('Largest users', () => fill(detail, largest.isOn() && usage(read)));
   const overview = h('div',
-    bar(() => change({ text: search.value.trim(), filter: filter.value, after: '' }), field('Search', search), field('Filter', filter), h('button', 'Show'),
-      button('Largest users', async () => fill(detail, usage((await read('usage')).json)), problem),
-      button('Close all of these …', async () => close(await all(parameters)), problem, 'danger')),
-    problem, detail, list.element, first, ' ', last, past.element);
+    bar(() => change(typed()), field('Search', search), field('Filter', filter), h('button', 'Show'), largest,
+      act('Close all of these …', 'MODIFY_SESSION', closeAll, problem)),
+    problem, detail, found.element, past.element);
 
-  /** @param {Params} wanted */
-  function open({ id, topic = '' }) {
-    if (id !== opened?.id) {
-      opened?.close();
-      opened = id ? session(read, id, () => close([id])) : undefined;
-      overview.hidden = Boolean(opened);
-      fill(single, opened && [back, opened.element]);
-      (opened ? back : search).focus();
-    }
-    opened?.check(topic);
-  }
-
-  const timer = setInterval(() => loads || document.hidden || Date.now() < restsUntil || load(), REFRESH_MS);
   return {
     element: article('Sessions', overview, single),
     update(now) {
-      parameters = now;
-      search.value = now.text ?? '';
-      filter.value = now.filter ?? '';
+      const { id, topic = '' } = (parameters = now);
+      [search.value, filter.value] = [now.text ?? '', now.filter ?? ''];
       back.href = address('sessions', { ...now, id: '', topic: '' });
-      fill(detail);
-      open(now);
-      load();
+      fill(problem);
+      found.restart();
+      past.restart();
+      if (id !== opened?.id) {
+        opened = id ? session(read, id, (one) => askToClose(command, [one])) : undefined;
+        overview.hidden = Boolean(opened);
+        fill(single, opened && [back, opened.element]);
+        (opened ? back : search).focus();
+      }
+      opened?.check(topic);
     },
-    close() {
-      clearInterval(timer);
-      opened?.close();
-    },
+    status: () => opened?.draw(),
   };
 }

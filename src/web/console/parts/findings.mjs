@@ -1,12 +1,12 @@
 // The reasons why a client may receive no messages, as sentences.
 
-import { clock, count } from './dom.mjs';
+import { clock, count, counted } from './dom.mjs';
 
 /** Subscriptions that are named in one finding. */
 const NAMED_MAX = 3;
 
-/** @param {number} number @param {string} noun */
-export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
+/** @param {Answer.Disconnection} ended */
+export const reasonOf = ({ reason, refusal }) => (refusal ? `${reason}, after a refusal: ${refusal}` : reason);
 
 /** @param {Answer.Subscription[]} some */
 function named(some) {
@@ -25,7 +25,13 @@ function* ofSubscriptions({ subscriptions, subscription_count: total, disconnect
   const allowed = ofTopics.filter((one) => one.access !== 'none');
   const partial = allowed.filter(({ topics }) => topics && (topics.readable ?? Infinity) < topics.matching);
   if (partial.length) yield ['warning', `The rules withhold topics that match ${named(partial)}.`];
-  const empty = allowed.filter(({ topics }) => topics?.matching === 0 && !topics.is_cut);
+  const divided = allowed.filter((one) => one.access === 'some' && !partial.includes(one));
+  if (divided.length) {
+    yield ['warning', `A rule forbids a part of the branch of ${named(divided)}, so messages may be withheld. Check a topic below to see the rule.`];
+  }
+  if (allowed.some((one) => !one.access)) yield ['warning', 'The rules were not checked. You need VIEW_SECURITY to see what the client may read.'];
+  if (total > subscriptions.length) yield ['warning', `Only the first ${count(subscriptions.length)} of ${count(total)} subscriptions were checked.`];
+  const empty = allowed.filter(({ access, topics }) => access !== 'some' && topics?.matching === 0 && !topics.is_cut);
   if (empty.length) {
     yield ['warning', `No stored topic that you may read matches ${named(empty)}. Check the spelling, unless these messages are not retained.`];
   }
@@ -33,18 +39,28 @@ function* ofSubscriptions({ subscriptions, subscription_count: total, disconnect
   if (awaySince && unqueued.length) yield ['warning', `Messages for ${named(unqueued)} are not queued, because the QoS is 0.`];
 }
 
+/** @param {Answer.Refusal} refusal @returns {Finding} */
+function ofRefusal({ at_ms: at, text, filter, rules_have_changed: isOutdated }) {
+  const remedy = filter && 'The client gets nothing for this filter until it subscribes again';
+  if (!isOutdated) return [filter ? 'bad' : 'warning', `Refused at ${clock(at)}: ${text}.${remedy ? ` ${remedy}, after you have removed the cause.` : ''}`];
+  return ['warning', `${remedy || 'A refused request has no effect until the client repeats it'}, even if the rules now allow it. `
+    + `Refused at ${clock(at)}, under earlier rules: ${text}.`];
+}
+
 /**
- * The most serious come first.
- * @param {Answer.Explained} explained @param {Activity} [activity] @returns {Finding[]}
+ * The most serious come first. Whatever could not be checked is a finding too.
+ * @param {Answer.Explained} explained @param {Activity} activity @returns {Finding[]}
  */
-export function findings(explained, { connection, previous } = { silent: [] }) {
+export function findings(explained, { connection, previous }) {
   const { disconnected_at_ms: awaySince, queue } = explained;
   /** @type {Finding[]} */
   const found = [];
   if (awaySince) found.push(['bad', `The client has been disconnected since ${clock(awaySince)}.`]);
+  else if (!connection) found.push(['warning', 'The node of this session has not confirmed the connection. The node may have stopped.']);
   found.push(...ofSubscriptions(explained));
   if (queue?.has_overflowed) found.push(['warning', 'The queue has overflowed. Messages that did not fit are kept only until the log is purged.']);
-  if (connection?.refusal) found.push(['warning', `Refused at ${clock(connection.refusal.at_ms)}: ${connection.refusal.text}.`]);
+  // A node of an earlier version reports only the last refusal.
+  found.push(...(connection?.refusals ?? (connection?.refusal ? [connection.refusal] : [])).map(ofRefusal));
   if (connection && previous) {
     if (connection.in_flight && connection.in_flight === previous.in_flight && connection.messages_sent === previous.messages_sent) {
       found.push(['warning', `The client is not acknowledging ${counted(connection.in_flight, 'message')}. Delivery stops when too many are unacknowledged.`]);
@@ -52,7 +68,7 @@ export function findings(explained, { connection, previous } = { silent: [] }) {
       found.push(['warning', 'The client is behind: events are waiting for it on the node.']);
     }
   }
-  return found;
+  return found.length ? found : [['good', 'No obstacle to delivery was found. Check a topic below to learn more.']];
 }
 
 /** @param {string} path @param {Answer.TopicCheck} check @returns {Finding[]} */

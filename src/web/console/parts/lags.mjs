@@ -1,6 +1,9 @@
-// How far sessions are behind the log, as their nodes measure it, and single sessions by their identifiers.
+// How far sessions are behind the log, as their nodes measure it, and the search for sessions.
 
 import { count, span } from './dom.mjs';
+
+/** A search reads further pages of the server until it has found this many sessions. */
+const FOUND_MIN = 100;
 
 /** @param {Context['read']} read @returns {Promise<Lags>} */
 export async function lags(read) {
@@ -21,8 +24,22 @@ export async function lags(read) {
 /** @param {Lag} lag */
 export const lagText = ({ entries, ms }) => `${ms === undefined ? '' : `${span(ms)}, `}${count(entries)} ${entries === 1 ? 'entry' : 'entries'}`;
 
+/** @param {Context['read']} read @param {Params} wanted @returns {Promise<Answer.To['sessions']>} */
+export async function findSessions(read, { text, filter, after }, least = FOUND_MIN) {
+  const sessions = [];
+  let next = after || undefined;
+  do {
+    const page = { after: next, filter: filter || undefined };
+    const answer = await (text ? read({ find_sessions: { text, page } }) : read({ sessions: page }));
+    sessions.push(...answer.sessions);
+    ({ next } = answer);
+  } while (next && sessions.length < least);
+  return { sessions, next };
+}
+
 /** Undefined if it has ended. @param {Context['read']} read @param {string} id @returns {Promise<Answer.Listed | undefined>} */
 export async function sessionOf(read, id) {
+  if (!/^(?!0+$)[\da-f]{16}$/.test(id)) throw new Error(`“${id}” is no session identifier, which has 16 hexadecimal digits. Search the list instead.`);
   const after = (BigInt(`0x${id}`) - 1n).toString(16).padStart(16, '0');
   return (await read({ sessions: { after, filter: `$SessionId is "${id}"`, selected: true } })).sessions[0];
 }

@@ -36,6 +36,15 @@ interface Activity {
   silent: string[];
 }
 
+interface Inspected {
+  listed: Answer.Listed;
+  explained: Answer.Explained;
+  activity: Activity;
+  /** The topic that was checked, and the result. */
+  topic: string;
+  verdict: Finding[];
+}
+
 declare namespace Answer {
   interface Use {
     resource: string;
@@ -88,7 +97,15 @@ declare namespace Answer {
     uptime_ms: number;
     in_flight: number;
     waiting_events: number | null;
-    refusal: { at_ms: number; text: string } | null;
+    refusal: Refusal | null;
+    refusals?: Refusal[];
+  }
+
+  interface Refusal {
+    at_ms: number;
+    text: string;
+    filter?: string | null;
+    rules_have_changed?: boolean;
   }
 
   /** The console adds the node that has reported it. */
@@ -101,6 +118,7 @@ declare namespace Answer {
     address: string;
     at_ms: number;
     reason: string;
+    refusal?: string | null;
     count: number;
   }
 
