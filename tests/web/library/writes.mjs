@@ -99,33 +99,33 @@ const inline = (text) => text.replace(/[\r\n]/g, ' ');
 
 test('with jsonText, JSON is written and read as its exact text', async (t) => {
   const session = await open(t, { ...ADMIN, jsonText: true });
-  await session.set('exact/a', EXACT, { properties: { CONFLATION: 'off' } });
-  await session.set('exact/b', 'plain', { type: 'string' });
-  const rows = await session.fetch('?exact/');
+  await session.set('text/a', EXACT, { properties: { CONFLATION: 'off' } });
+  await session.set('text/b', 'plain', { type: 'string' });
+  const rows = await session.fetch('?text/');
   assert.deepEqual(rows.map(({ type, value }) => [type, value]), [['json', EXACT], ['string', 'plain']]);
 
   const values = [];
-  session.on('>exact/a', (_, value) => values.push(value));
+  session.on('>text/a', (_, value) => values.push(value));
   await until(() => values.length === 1);
   // The second long value arrives as a delta.
   const long = (id) => `{"text":"${'é'.repeat(200)}",\n"id":${id}}`;
   const later = ['"123"', '1e2', 'null', long('18446744073709551615'), long('18446744073709551614')];
-  for (const text of later) await session.set('exact/a', text);
-  await session.publish('exact/a', EXACT, { headers: { h: '}' } });
+  for (const text of later) await session.set('text/a', text);
+  await session.publish('text/a', EXACT, { headers: { h: '}' } });
   await until(() => values.length === 7);
   assert.deepEqual(values, [EXACT, ...later, EXACT].map(inline));
-  assert.deepEqual((await session.history('exact/a')).map(({ value }) => value).slice(0, 6), [EXACT, ...later]);
+  assert.deepEqual((await session.history('text/a')).map(({ value }) => value).slice(0, 6), [EXACT, ...later]);
 
-  await assert.rejects(session.set('exact/a', '1', { ifValue: later[3] }), { code: 306 });
-  await session.transact([{ set: 'exact/a', value: '[1.0]', ifValue: later[4] }]);
-  await session.patch('exact/a', [{ op: 'add', path: '/-', value: 2 }]);
-  assert.equal((await session.get('exact/a')).value, '[1.0,2]');
-  await assert.rejects(session.set('exact/a', { id: 1 }), { name: 'TypeError', message: /jsonText/ });
+  await assert.rejects(session.set('text/a', '1', { ifValue: later[3] }), { code: 306 });
+  await session.transact([{ set: 'text/a', value: '[1.0]', ifValue: later[4] }]);
+  await session.patch('text/a', [{ op: 'add', path: '/-', value: 2 }]);
+  assert.equal((await session.get('text/a')).value, '[1.0,2]');
+  await assert.rejects(session.set('text/a', { id: 1 }), { name: 'TypeError', message: /jsonText/ });
 });
 
 test('with jsonText, events of a series, jobs and requests are exact too', async (t) => {
   const session = await open(t, { ...ADMIN, jsonText: true });
-  await session.add('exact-series', { properties: { TIME_SERIES: 'true' } });
+  await session.add('exact-series', { properties: { TIME_SERIES: 'true', TIME_SERIES_RETAINED_RANGE: 'limit 5' } });
   await session.append('exact-series', EXACT);
   assert.equal((await session.series('exact-series')).events[0].value, EXACT);
 
