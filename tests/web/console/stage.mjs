@@ -16,7 +16,7 @@ import { connect } from '../../../clients/javascript/quorate.mjs';
 import { launch } from '../browser.mjs';
 
 const PROGRAM = resolve(process.env.QUORATE_PROGRAM);
-const PATIENCE_MS = 60_000;
+const PATIENCE_MS = 1000 * Number(process.env.PATIENCE ?? 60);
 
 /** Waits until a condition holds. */
 export async function until(what, condition) {
@@ -111,7 +111,7 @@ export async function startBrowser(cluster) {
   /** Logs in with a new browser profile, and opens a page of the console. */
   return async function logIn(place, { node, principal = 'admin', password = cluster.password, viewport = { width: 1280, height: 800 } } = {}) {
     const profile = await browser.newContext({ viewport, permissions: ['clipboard-read', 'clipboard-write'] });
-    profile.setDefaultTimeout(Number(process.env.PATIENCE ?? 60) * 1000);
+    profile.setDefaultTimeout(PATIENCE_MS);
     const first = await tab(profile, place, node);
     await first.page.getByLabel('Principal').fill(principal);
     await first.page.getByLabel('Password').fill(password);

@@ -12,7 +12,8 @@ const REPLACED = 'Then start a node of the same name with an empty data director
 
 /** @type {MakePage} */
 export function network({ read, samples }) {
-  const [summary, links, problem, chosen] = [h('div'), h('div'), problemText(), choice([])];
+  const [summary, problem, chosen] = [h('div'), problemText(), choice([])];
+  const links = h('div', { class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'Connections' });
   /** @type {Answer.Status} */
   let status;
   let isKnown = false;

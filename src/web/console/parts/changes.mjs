@@ -7,6 +7,8 @@ import { refreshAll } from './live.mjs';
 const DESTRUCTIVE = /^(Close|Drop|Remove|Replace)\b/;
 /** Successes beyond this number make room for newer ones. Other results stay until they are dismissed. */
 const DONE_MAX = 3;
+/** The session may have ended after the change, or because of it. */
+const SESSION_ENDED = [201, 221, 222, 225];
 const WAITING = 'Sent, but not answered yet. Keep this tab open until the result appears.';
 const UNKNOWN = 'It is unknown whether the change was made, so check before you repeat it.';
 
@@ -50,7 +52,7 @@ export async function report(title, run, item = h('li')) {
     for (const old of [...results.querySelectorAll('.good')].slice(DONE_MAX)) old.remove();
   } catch (error) {
     const { code = 0, name, outcomeUnknown, done = '' } = /** @type {Failure} */ (error);
-    const isUnknown = outcomeUnknown ?? (PASSING.includes(code) || name === 'Closed');
+    const isUnknown = outcomeUnknown ?? (PASSING.includes(code) || SESSION_ENDED.includes(code) || name === 'Closed');
     const text = isUnknown ? `${done} ${UNKNOWN} ${sentence(error)}` : `${done} ${done ? 'The rest was refused' : 'Refused'}. ${sentence(error)}`;
     show(isUnknown ? 'warning' : 'bad', text.trim());
     throw new Error(text.trim(), { cause: error });
