@@ -7,7 +7,7 @@ import { connect } from '../../../clients/javascript/quorate.mjs';
 /** The queue that is left behind with a dead job. */
 export const QUEUE = 'billing';
 const MARKUP = '<img src=x>';
-/** One command cannot retry this many dead jobs. */
+/** This many dead jobs fill several pages. */
 const JOBS = 1010;
 
 /** `helpers` are those of `run.mjs`; `node` is an address, and `credentials` are the administrator's. */
@@ -44,8 +44,11 @@ export async function checkQueues(page, { step, open, button, inDialog, checkAcc
   await act('Retry this job');
   await figure('Waiting1');
   await rows('Jobs').filter({ hasText: '{"number":0}' }).getByRole('link').click();
+  await figure('Pathorders/bulk');
   await act('Drop this job');
-  await page.getByText('This page has 256 of 1,008 dead jobs.').waitFor();
+  await page.getByText('This page has 256 dead jobs.').waitFor();
+  await figure('Dead1,008');
+  await rows('Jobs').filter({ hasText: '{"number":0}' }).waitFor({ state: 'detached' });
   await page.getByRole('link', { name: 'Next page' }).click();
   await rows('Jobs').filter({ hasText: '{"number":257}' }).waitFor();
   await act('Retry all dead jobs', JOBS - 2);

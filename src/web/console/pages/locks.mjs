@@ -1,12 +1,19 @@
 // The locks that sessions hold.
 
-import { article, button, fill, h, problemText } from '../parts/dom.mjs';
+import { article, count } from '../parts/dom.mjs';
 import { list } from '../parts/lists.mjs';
+import { address } from '../parts/route.mjs';
+
+/** @type {Table.Column<Answer.Lock>[]} */
+const LOCKS = [
+  ['Name', 'name'],
+  ['Session', 'session', { href: (lock) => address('sessions', { id: lock.session }) }],
+  ['Principal', (lock) => lock.principal || '(anonymous)'],
+  ['Node', 'node'],
+  ['Scope', 'scope'],
+  ['Sequence', 'sequence', { value: (lock) => Number(lock.sequence) }],
+  ['Waiting', (lock) => count(lock.waiting), { value: (lock) => lock.waiting }],
+];
 
 /** @type {MakePage} */
-export function locks({ read }) {
-  const [place, problem] = [h('div'), problemText()];
-  const load = () => fill(place, list(read, 'Held locks', 'locks', 'locks'));
-  load();
-  return { element: article('Locks', h('div', { class: 'bar' }, button('Refresh', load, problem)), problem, place) };
-}
+export const locks = ({ read }) => ({ element: article('Locks', list(read, 'Held locks', 'locks', 'locks', LOCKS)) });

@@ -8,6 +8,12 @@ const FULL_SHARE_MIN = 0.8;
 /** The states of jobs, with their members in the figures of a queue. @type {[string, Answer.QueueCount][]} */
 export const STATES = [['Waiting', 'waiting'], ['Leased', 'leased'], ['Retrying', 'retrying'], ['Delayed', 'delayed'], ['Dead', 'dead']];
 
+/** The heading of the figure `dropped`, which does not count the jobs that an operator drops. */
+export const LOST = 'Lost when full';
+
+/** A text that changes when a worker or an operator changes the job. @param {Answer.Job} job */
+export const versionOf = (job) => JSON.stringify([job.state, job.attempt, job.worker, job.error]);
+
 /** @param {Answer.Queue} queue */
 export const depth = (queue) => STATES.reduce((sum, [, member]) => sum + queue[member], 0);
 

@@ -1,4 +1,18 @@
-// Types of the console's pages about queues.
+// Types of the console's pages about queues, views and locks.
+
+/** `pages/queue-acts.mjs`. */
+declare namespace Jobs {
+  type Verb = 'Retry' | 'Run' | 'Drop';
+}
+
+/** `parts/lists.mjs`. */
+declare namespace Lists {
+  type Row = Record<string, unknown>;
+  /** A live table of all pages of a query; `member` is the list in its answer. By default, each member of the rows has a column. */
+  type Make = <Known = Row>(
+    read: Context['read'], title: string, query: Answer.ListName, member: Answer.ListMember, columns?: Table.Column<Known>[],
+  ) => HTMLElement;
+}
 
 declare namespace Answer {
   type QueueCount = 'waiting' | 'leased' | 'retrying' | 'delayed' | 'dead' | 'accepted' | 'done' | 'dropped';
@@ -37,6 +51,48 @@ declare namespace Answer {
     state: 'waiting' | 'leased' | 'retrying' | 'delayed' | 'dead';
     worker?: string;
     remaining_ms?: number;
+  }
+
+  interface View {
+    name: string;
+    specification: string;
+    principal: string;
+    roles: string[];
+    put: number;
+    precedence: number;
+    references: number;
+    state: string;
+  }
+
+  interface Mapping {
+    branch: string;
+    rows: { filter: string; target: string }[];
+  }
+
+  /** A remote server, with the members of its definition. */
+  interface Remote {
+    name: string;
+    addresses: string[];
+    selector: string;
+    branch: string;
+    principal: string;
+    credentials: string;
+    position?: string;
+    lineage?: string;
+    topics: number;
+    resets: number;
+    link?: { state: string; since_ms: number; error: string };
+    node?: string;
+  }
+
+  interface Lock {
+    name: string;
+    sequence: number;
+    session: string;
+    principal: string;
+    node: string;
+    scope: string;
+    waiting: number;
   }
 
   interface To {
