@@ -11,7 +11,7 @@ const LOCKS = [
   ['Principal', (lock) => lock.principal || '(anonymous)'],
   ['Node', 'node'],
   ['Scope', 'scope'],
-  ['Sequence', 'sequence', { value: (lock) => Number(lock.sequence) }],
+  ['Sequence', 'sequence'],
   ['Waiting', (lock) => count(lock.waiting), { value: (lock) => lock.waiting }],
 ];
 

@@ -58,7 +58,7 @@ declare namespace Answer {
     specification: string;
     principal: string;
     roles: string[];
-    put: number;
+    put: string;
     precedence: number;
     references: number;
     state: string;
@@ -87,7 +87,7 @@ declare namespace Answer {
 
   interface Lock {
     name: string;
-    sequence: number;
+    sequence: string;
     session: string;
     principal: string;
     node: string;
