@@ -31,8 +31,9 @@ function follow(context, row, ended) {
     described = pairs.join();
   });
   const [freeze, asWords] = [toggle('Freeze', draw), toggle('Binary as text', draw)];
-  /** @param {unknown} value */
-  const readable = (value) => asText(value, asWords.isOn());
+  /** Events have binary values as bytes, and answers have them in base64. @param {unknown} value */
+  const readable = (value) =>
+    (asWords.isOn() ? asText(typeof value === 'string' ? Uint8Array.from(atob(value), (letter) => letter.charCodeAt(0)) : value, true) : value);
   const past = history(context.read, row, readable, draw);
   const stop = context.watch(`>${path}`, (event) => {
     if (event.type === 'unsubscribed') ended();
