@@ -40,7 +40,8 @@ for (const [name, options] of Object.entries(BROWSERS)) {
     const page = await browser.newPage();
     page.setDefaultTimeout(60_000);
     const faults = [];
-    page.on('pageerror', (error) => faults.push(String(error)));
+    // Firefox also reports each failed connection to the killed node as an error of the page.
+    page.on('pageerror', (error) => /ws:\/\/|CORS request did not succeed/.test(error) || faults.push(String(error)));
     const texts = (selector) => page.$$eval(selector, (all) => all.filter((one) => one.checkVisibility()).map((one) => one.textContent));
     const sees = (selector, text) => until(`${selector} has ${text}`, async () => (await texts(selector)).some((one) => one.includes(text)));
     const open = (parameters) => page.evaluate((hash) => { globalThis.location.hash = hash; }, `topics?${new URLSearchParams(parameters)}`);
