@@ -13,6 +13,8 @@ import { disconnectionsOf } from './disconnections.mjs';
 /** How far back the page begins with sessions, in entries of the log. */
 const ENTRIES_BACK = 2000;
 const REFRESH_MS = 1500;
+/** The node reads its log for this long before it answers. */
+const SCAN_MS = 200;
 const ROWS_STEP = 200;
 /** A shorter page of the audit trail is its end for now. */
 const AUDIT_PAGE_MIN = 100;
@@ -60,6 +62,7 @@ export function log({ read, entry, me }) {
     ['Who', (row) => row.who || '(anonymous)', { mark: () => 'wrap' }],
     ['Details', detailsOf, { mark: (row) => (/^(failed|outcome unknown):/.test(row.details) ? 'wrap bad' : 'wrap') }],
   ], { key: (row) => row.key });
+  list.element.className = 'stacked';
 
   function draw() {
     const all = (kind.value === 'line' ? lines : changes).newestFirst().filter((row) => row.key.startsWith(kind.value));
@@ -104,7 +107,7 @@ export function log({ read, entry, me }) {
   async function readSessions(end = entry()) {
     offset ??= await ownOffset(read, me().session).catch(() => NaN);
     const before = after;
-    const { events, next } = await read({ session_events: { after, wait_ms: 0 } }).catch((error) => {
+    const { events, next } = await read({ session_events: { after, wait_ms: SCAN_MS } }).catch((error) => {
       if (error.code !== PURGED) throw error;
       start = `${end}.0`;
       return { events: [], next: start };
@@ -117,7 +120,7 @@ export function log({ read, entry, me }) {
       changes.add(position, { time, what: `session ${describe(changed)}`, who: session.principal, details }, `session ${position}`);
     }
     after = next;
-    if (next !== before && Number(next) < end) await readSessions(end);
+    if (next !== before && parseInt(next, 10) < end) await readSessions(end);
   }
 
   /** @type {[number, string[]]} */

@@ -48,7 +48,7 @@ function askToClose(command, some) {
 /** @type {MakePage} */
 export function sessions({ read, command, me }) {
   const [problem, first, last] = [problemText(), h('a', 'First page'), h('a', 'Next page')];
-  const search = h('input', { type: 'search', placeholder: 'Client identifier, principal, address or property' });
+  const search = h('input', { type: 'search', placeholder: 'Client, principal, address, property' });
   const filter = h('input', { type: 'search', placeholder: 'all, or: $Principal is "ann"' });
   const typed = () => ({ text: search.value.trim(), filter: filter.value, after: '' });
   /** @type {Params} */

@@ -104,9 +104,15 @@ test('the dialog names the sessions that the box finds, and closes only those, w
 });
 
 test('the log finds a client by its identifier, and gives reasons as words', async () => {
+  // The node reads only a part of a long log for one answer.
+  for (let at = 0; at < 150; at += 1) await admin.command({ control_sessions: { sessions: ['0000000000000007'], control: 'close' } });
   await device('Pump-C-0019');
   await closeElsewhere('Pump-C-0019');
+  await open('locks');
+  await page.getByRole('heading', { name: 'Locks', level: 1 }).waitFor();
   await open('log?text=pump-c-0019');
+  await rows('Newest first').first().waitFor();
+  assert.equal(await rows('Newest first').filter({ hasText: 'session opened' }).count(), 1);
   for (const hasText of [/session opened.*Pump-C-0019/, /session closed by an operator.*Pump-C-0019/, /adminclose session.*Pump-C-0019/]) {
     await rows('Newest first').filter({ hasText }).waitFor();
   }
