@@ -1,7 +1,8 @@
 //! The files that the program contains: the JavaScript client and the console.
 
 use std::fmt::Write as _;
-use std::sync::Arc;
+use std::io::Read as _;
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::body::Bytes;
@@ -9,6 +10,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use flate2::Compression;
+use flate2::read::GzEncoder;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::WebContext;
@@ -30,15 +33,18 @@ struct Asset {
     path: &'static str,
     media_type: &'static str,
     bytes: &'static [u8],
+    /// The file in gzip, from its first request on.
+    compressed: OnceLock<Option<Bytes>>,
 }
 
 /// `PATH MEDIA_TYPE FILE;`, the file in this folder. Those in `client/` are links to `clients/javascript`.
 macro_rules! assets {
     ($($path:literal $media_type:ident $file:literal;)+) => {
-        static ASSETS: &[Asset] = &[$(Asset {
+        static ASSETS: [Asset; [$($path),+].len()] = [$(Asset {
             path: $path,
             media_type: $media_type,
             bytes: include_bytes!($file),
+            compressed: OnceLock::new(),
         }),+];
 
         #[cfg(test)]
@@ -59,6 +65,7 @@ assets! {
     "/console/pages/network.mjs" SCRIPT "console/pages/network.mjs";
     "/console/pages/overview.mjs" SCRIPT "console/pages/overview.mjs";
     "/console/pages/principals.mjs" SCRIPT "console/pages/principals.mjs";
+    "/console/pages/queue-acts.mjs" SCRIPT "console/pages/queue-acts.mjs";
     "/console/pages/queue.mjs" SCRIPT "console/pages/queue.mjs";
     "/console/pages/queues.mjs" SCRIPT "console/pages/queues.mjs";
     "/console/pages/security.mjs" SCRIPT "console/pages/security.mjs";
@@ -69,21 +76,34 @@ assets! {
     "/console/pages/topics.mjs" SCRIPT "console/pages/topics.mjs";
     "/console/pages/views.mjs" SCRIPT "console/pages/views.mjs";
     "/console/parts/alerts.mjs" SCRIPT "console/parts/alerts.mjs";
+    "/console/parts/changes.mjs" SCRIPT "console/parts/changes.mjs";
     "/console/parts/chart.mjs" SCRIPT "console/parts/chart.mjs";
-    "/console/parts/dialog.mjs" SCRIPT "console/parts/dialog.mjs";
     "/console/parts/dom.mjs" SCRIPT "console/parts/dom.mjs";
+    "/console/parts/editor.mjs" SCRIPT "console/parts/editor.mjs";
+    "/console/parts/errors.mjs" SCRIPT "console/parts/errors.mjs";
     "/console/parts/findings.mjs" SCRIPT "console/parts/findings.mjs";
+    "/console/parts/health.mjs" SCRIPT "console/parts/health.mjs";
+    "/console/parts/history.mjs" SCRIPT "console/parts/history.mjs";
     "/console/parts/jobs.mjs" SCRIPT "console/parts/jobs.mjs";
+    "/console/parts/json.mjs" SCRIPT "console/parts/json.mjs";
     "/console/parts/lags.mjs" SCRIPT "console/parts/lags.mjs";
     "/console/parts/lists.mjs" SCRIPT "console/parts/lists.mjs";
+    "/console/parts/live.mjs" SCRIPT "console/parts/live.mjs";
+    "/console/parts/login.mjs" SCRIPT "console/parts/login.mjs";
     "/console/parts/plot.mjs" SCRIPT "console/parts/plot.mjs";
     "/console/parts/records.mjs" SCRIPT "console/parts/records.mjs";
     "/console/parts/route.mjs" SCRIPT "console/parts/route.mjs";
     "/console/parts/samples.mjs" SCRIPT "console/parts/samples.mjs";
+    "/console/parts/selectors.mjs" SCRIPT "console/parts/selectors.mjs";
+    "/console/parts/shell.mjs" SCRIPT "console/parts/shell.mjs";
     "/console/parts/table.mjs" SCRIPT "console/parts/table.mjs";
     "/console/parts/tree.mjs" SCRIPT "console/parts/tree.mjs";
     "/console/parts/usage.mjs" SCRIPT "console/parts/usage.mjs";
     "/console/parts/value.mjs" SCRIPT "console/parts/value.mjs";
+    "/console/parts/watched.mjs" SCRIPT "console/parts/watched.mjs";
+    "/console/security/difference.mjs" SCRIPT "console/security/difference.mjs";
+    "/console/security/editor.mjs" SCRIPT "console/security/editor.mjs";
+    "/console/security/rules.mjs" SCRIPT "console/security/rules.mjs";
     "/console/style.css" STYLE "console/style.css";
 }
 
@@ -98,19 +118,39 @@ pub(super) fn routes() -> Router<Arc<WebContext>> {
 }
 
 impl Asset {
+    fn compressed(&self) -> Option<&Bytes> {
+        let compress = || {
+            let mut bytes = Vec::new();
+            GzEncoder::new(self.bytes, Compression::default()).read_to_end(&mut bytes).ok()?;
+            Some(bytes.into())
+        };
+        self.compressed.get_or_init(compress).as_ref()
+    }
+
     /// The file, or nothing if the browser has it already.
     fn answer(&self, headers: &HeaderMap, nodes: &[NodeAddress]) -> Response {
-        let tag = format!("\"{:016x}\"", xxh3_64(self.bytes));
+        let encodings = headers.get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
+        let takes_gzip = encodings.is_some_and(|it| it.split(',').any(|one| one.trim() == "gzip"));
+        let compressed = takes_gzip.then(|| self.compressed()).flatten();
+        let suffix = if compressed.is_some() { "-gzip" } else { "" };
+        let tag = format!("\"{:016x}{suffix}\"", xxh3_64(self.bytes));
         let known = headers.get(header::IF_NONE_MATCH).and_then(|known| known.to_str().ok());
         let mut response = match known.is_some_and(|known| known.contains(&tag)) {
             true => StatusCode::NOT_MODIFIED.into_response(),
-            false => Bytes::from_static(self.bytes).into_response(),
+            false => compressed
+                .cloned()
+                .unwrap_or_else(|| Bytes::from_static(self.bytes))
+                .into_response(),
         };
         let headers = response.headers_mut();
         let mut say = |name: HeaderName, value| {
             headers.insert(name, HeaderValue::from_static(value));
         };
         say(header::CONTENT_TYPE, self.media_type);
+        say(header::VARY, "Accept-Encoding");
+        if compressed.is_some() {
+            say(header::CONTENT_ENCODING, "gzip");
+        }
         say(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
         say(header::REFERRER_POLICY, "no-referrer");
         // It asks each time whether the file has changed, as it does with an upgrade of the node.
@@ -166,6 +206,24 @@ mod tests {
                 assert!(is_served, "{file} is not in the table of assets.rs");
             }
         }
+    }
+
+    /// The console loads all of its pages at startup. An operator on a slow link of 1.6 Mbit/s, such as a phone during an
+    /// incident, gets this many bytes in about a second.
+    #[tokio::test]
+    async fn a_browser_downloads_at_most_200_kb_of_the_console() {
+        let encodings = HeaderValue::from_static("gzip, deflate, br");
+        let headers = HeaderMap::from_iter([(header::ACCEPT_ENCODING, encodings)]);
+        let mut total = 0;
+        for asset in ASSETS.iter().filter(|asset| !asset.path.starts_with(CLIENT)) {
+            let body = asset.answer(&headers, &[]).into_body();
+            let sent = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+            let mut unpacked = Vec::new();
+            flate2::read::GzDecoder::new(&sent[..]).read_to_end(&mut unpacked).unwrap();
+            assert_eq!(unpacked, asset.bytes);
+            total += sent.len();
+        }
+        assert!(total <= 200_000, "{total}");
     }
 
     #[test]

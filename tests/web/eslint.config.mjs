@@ -15,5 +15,5 @@ export default [
   { files: ['clients/javascript/bundle.mjs'], languageOptions: { globals: node } },
   { files: ['tests/**/*.mjs'], languageOptions: { globals: node } },
   // These have functions that run in the page.
-  { files: ['tests/web/console/{load,pages,run,values}.mjs'], languageOptions: { globals: { ...browser, axe: 'readonly' } } },
+  { files: ['tests/web/console/{load,pages,run,stage,values}.mjs', 'tests/web/console/checks/*.mjs'], languageOptions: { globals: { ...browser, axe: 'readonly' } } },
 ];

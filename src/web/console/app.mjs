@@ -52,9 +52,9 @@ const context = /** @type {Context} */ ({
   insist: (/** @type {object} */ query) => insist(session, query),
   command: async (command) => Object.values((await session.command(command, { timeout: Infinity })).reply ?? {})[0],
   /** Calls `take` with each event of the selected topics. Gives a function that ends it. */
-  watch(selector, take, failed) {
+  watch(selector, take, failed, loaded) {
     try {
-      return session.on(selector, (path, value, event) => take(event), failed);
+      return session.on(selector, (path, value, event) => take(event), failed, loaded);
     } catch (error) {
       // The client refuses some invalid selectors itself.
       failed(/** @type {Error} */ (error));

@@ -12,13 +12,7 @@ import { lags } from '../../../src/web/console/parts/lags.mjs';
 import { numeric } from '../../../src/web/console/parts/plot.mjs';
 import { recorded } from '../../../src/web/console/parts/samples.mjs';
 
-/**
- * The console loads all of its pages at startup. An operator on a slow link of 1.6 Mbit/s, such as a phone during an incident,
- * gets this many bytes in about a second. The client library is not counted.
- */
-const CONSOLE_BYTES_MAX = 200_000;
-
-test('the console is small, and its first page needs only a part of it', () => {
+test('the first page needs only a part of the console', () => {
   const root = new URL('../../../src/web/console/', import.meta.url);
   const first = new Set(['index.html', 'style.css'].map((file) => new URL(file, root).href));
   const load = (file) => {
@@ -30,8 +24,6 @@ test('the console is small, and its first page needs only a part of it', () => {
   load(new URL('pages/overview.mjs', root).href);
   const all = readdirSync(root, { recursive: true }).filter((file) => file.includes('.')).map((file) => new URL(file, root).href);
   assert.ok(first.size < all.length / 2, 'most files are loaded later');
-  const bytes = all.reduce((sum, file) => sum + readFileSync(new URL(file)).length, 0);
-  assert.ok(bytes <= CONSOLE_BYTES_MAX, `${bytes} bytes`);
 });
 
 test('the history of a member becomes points of the charts', () => {

@@ -79,31 +79,28 @@ export async function set(context, path) {
   } });
 }
 
-/** The topics that a selector selects now, and the views that derive some of them. @param {Context} context @param {string} selector */
+/** The topics that a selector selects now, and the number of those that are derived. @param {Context} context @param {string} selector */
 async function preview({ read }, selector) {
   /** @type {string[]} */
   const paths = [];
-  const views = new Set();
   let derived = 0;
   for (let from; ;) {
     /** @type {Answer.To['fetch']} */
     const { rows, more } = await read({ fetch: { selector, from, properties: true } });
-    for (const { path, view } of rows) {
-      if (view === undefined) paths.push(path);
-      else views.add(view);
-      derived += Number(view !== undefined);
+    for (const { path, derived: isDerived } of rows) {
+      if (isDerived) derived += 1;
+      else paths.push(path);
     }
     const isCut = paths.length > REMOVED_MAX;
-    if (isCut || !more || !rows.length) return { paths: paths.slice(0, REMOVED_MAX), isCut, derived, views: [...views] };
+    if (isCut || !more || !rows.length) return { paths: paths.slice(0, REMOVED_MAX), isCut, derived };
     from = { path: rows.at(-1)?.path, inclusive: false };
   }
 }
 
 /** Removes the topics that a selector selects now, and none that is added later. @param {Context} context @param {string} selector */
 export async function remove(context, selector) {
-  const { paths, isCut, derived, views } = await preview(context, selector);
-  const kept = derived > 0 && `${counted(derived, 'topic')} cannot be removed, being derived by ${views.length > 1 ? 'the views' : 'the view'} ` +
-    `${views.join(', ')}. ${DERIVED}`;
+  const { paths, isCut, derived } = await preview(context, selector);
+  const kept = derived > 0 && `${counted(derived, 'topic')} cannot be removed, being derived by a view or a remote server. ${DERIVED}`;
   if (!paths.length) throw new Error(kept || `No topic matches ${selector}, so there is nothing to remove.`);
   const content = [h('code', selector),
     h('ul', { class: 'wrap' }, paths.slice(0, LISTED_MAX).map((path) => h('li', path)),

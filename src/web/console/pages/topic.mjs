@@ -15,6 +15,15 @@ function isLater(one, other) {
   return (entry - otherEntry || place - otherPlace) > 0;
 }
 
+/** Says where a derived topic comes from. Only operators with READ_TOPIC_VIEWS learn its view. @param {Context} context @param {string} path */
+function originOf({ read }, path) {
+  const element = h('p', { class: 'wrap' }, 'This topic is derived by a view or a remote server, so it can be changed only at its source.');
+  read({ explain_topic: path }).then(({ wanted_by: [claim] = [] }) => claim && fill(element, 'Derived by the view ',
+    h('a', { href: address('views') }, claim.view), ' from ', h('a', { href: address('topics', { topic: claim.source }) }, claim.source),
+    '. To change it, change its source or the view.'), () => {});
+  return element;
+}
+
 /** Follows one topic until it ends, and then calls `ended`. @param {Context} context @param {Answer.Row} row @param {Action} ended */
 function follow(context, row, ended) {
   const { path, type } = row;
@@ -49,8 +58,7 @@ function follow(context, row, ended) {
     draw();
   }
 
-  const origin = row.view !== undefined && h('p', { class: 'wrap' }, 'Derived by the view ', h('a', { href: address('views') }, row.view),
-    row.source && [' from ', h('a', { href: address('topics', { topic: row.source }) }, row.source)], '. To change it, change its source or the view.');
+  const origin = row.derived && originOf(context, path);
   const acts = !origin && [act('Set …', 'UPDATE_TOPIC', () => set(context, path), problem),
     act('Remove …', 'MODIFY_TOPIC', () => remove(context, `>${path}`), problem)];
   const content = [info, origin, past.chart, view.element,

@@ -24,10 +24,11 @@ export function watched({ read, watch }, link) {
     ['Per second', (one) => count(one.rate), { value: (one) => one.rate }],
     ['Seconds ago', (one) => count(Math.round((Date.now() - one.time) / 1000)), { value: (one) => -one.time || 0 }],
   ], { key: (one) => one.path, long: true });
+  let isLoaded = false;
   const draw = perFrame(() => {
     if (freeze.isOn()) return;
-    list.show([...values.values()], 'No topic with a value matches.');
-    say(total, `Topics: ${count(values.size)}`);
+    list.show([...values.values()], isLoaded ? 'No topic with a value matches.' : 'Loading.');
+    say(total, isLoaded && stop ? `Topics: ${count(values.size)}` : '');
   });
   const [freeze, readable] = [toggle('Freeze', draw), toggle('Binary as text', draw)];
   // Values arrive by themselves. An answer confirms that the node which sends them is still there.
@@ -66,7 +67,11 @@ export function watched({ read, watch }, link) {
       values.clear();
       fill(problem);
       [countedAt, list.element.className, freeze.ariaPressed] = [Date.now(), '', 'false'];
-      stop = watch(selector, take, into(problem));
+      isLoaded = false;
+      stop = watch(selector, take, into(problem), () => {
+        isLoaded = true;
+        draw();
+      });
       piece.restart();
       draw();
     },

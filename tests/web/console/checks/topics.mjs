@@ -96,7 +96,7 @@ test('a derived topic names its view and its source, and a removal says why it s
   await other.command({ put_view: { name: 'mirror', specification: 'map ?source/ to copy/<path(1)>' } });
   await until('the view has its topic', async () => (await paths('?copy//')).length === 1);
   await openRemoval('?copy//');
-  await sees('1 topic cannot be removed, being derived by the view mirror');
+  await sees('1 topic cannot be removed, being derived by a view');
   await visit({ topic: 'copy/a' });
   assert.equal(await detail.getByRole('link', { name: 'mirror' }).getAttribute('href'), '#views');
   await detail.getByRole('link', { name: 'source/a' }).click();

@@ -210,7 +210,7 @@ interface Context {
   insist<Name extends keyof Answer.To>(query: Record<Name, unknown>): Promise<Answer.To[Name]>;
   /** The content of the reply. It waits through an outage. */
   command: (command: object) => Promise<{ next?: string; count?: number } | undefined>;
-  watch: (selector: string, take: Take, failed: Failed) => Action | undefined;
+  watch: (selector: string, take: Take, failed: Failed, loaded?: Action) => Action | undefined;
   me: () => Me;
   /** The newest entry of the log. */
   entry: () => number;

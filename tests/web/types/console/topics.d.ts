@@ -62,16 +62,11 @@ declare namespace Answer {
     path: string;
     /** The identifier of the topic. */
     topic: string;
-    /** For a derived topic: the name of its view, and the path of its source. */
-    view?: string;
-    source?: string;
-    type: Api.TopicType;
-    value?: unknown;
-    version?: Position;
-    properties?: Record<string, string>;
+    derived?: boolean;
   }
 
   interface To {
+    explain_topic: { wanted_by: { view: string; source: string }[] };
     fetch: { rows: Row[]; more: boolean };
     history: Wire.History;
     time_series: { events: { sequence: number; original?: number; timestamp_ms: number; author: string; value: unknown }[] };
