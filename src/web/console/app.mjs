@@ -1,7 +1,7 @@
 // The frame of the console: its session, the menu, and the page that the address names.
 
 import { connect } from '/client/quorate.mjs';
-import { isWaiting, permit, results } from './parts/changes.mjs';
+import { changeLogin, isWaiting, permit, results } from './parts/changes.mjs';
 import { article, fill, h, say } from './parts/dom.mjs';
 import { PASSING, sentence } from './parts/errors.mjs';
 import { doubt, drawAlarms, findNodes, forget, health, probeNodes, readStatus, STATUS_MS } from './parts/health.mjs';
@@ -116,11 +116,9 @@ async function show() {
 function leave() {
   page?.close?.();
   [me, shown, page, main.className] = [{}, undefined, undefined, ''];
-  for (const dialog of document.querySelectorAll('dialog')) dialog.close();
-  for (const done of results.querySelectorAll('.good')) done.remove();
+  changeLogin(false);
   for (const place of [where, age, user, main]) fill(place);
   forget();
-  permit(undefined);
   return session;
 }
 
@@ -168,6 +166,7 @@ async function open() {
     return false;
   }
   const own = (me = { ...info });
+  changeLogin(true);
   opened.addEventListener('closed', () => {
     if (me !== own) return;
     leave();

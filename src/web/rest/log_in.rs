@@ -143,6 +143,7 @@ pub(super) async fn log_in(
     State(context): State<Arc<WebContext>>,
     Extension(connection): Extension<Arc<ClientConnection>>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let malformed = |_| {
@@ -155,6 +156,10 @@ pub(super) async fn log_in(
     let client = context.client(remote);
     let credentials = Credentials::Password { principal, password };
     let shown = check(&context, &client, &credentials, Taken::LogIn).await?;
+    // No logout could reach the token of a cookie that has been replaced.
+    if let Some(secret) = context.log_in_cookie().token(&headers).and_then(Secret::read) {
+        reads::console_login::log_out(gateway, &hexadecimal(&secret.hash())).await?;
+    }
     let is_external = gateway
         .replication
         .view()

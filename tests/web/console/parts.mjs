@@ -9,8 +9,9 @@ import { ticks } from '../../../src/web/console/parts/chart.mjs';
 import { span } from '../../../src/web/console/parts/dom.mjs';
 import { sentence } from '../../../src/web/console/parts/errors.mjs';
 import { lags } from '../../../src/web/console/parts/lags.mjs';
-import { numeric } from '../../../src/web/console/parts/plot.mjs';
+import { numeric } from '../../../src/web/console/topics/plot.mjs';
 import { recorded } from '../../../src/web/console/parts/samples.mjs';
+import { merged } from '../../../src/web/console/security/difference.mjs';
 
 test('the first page needs only a part of the console', () => {
   const root = new URL('../../../src/web/console/', import.meta.url);
@@ -112,4 +113,12 @@ test('an error becomes a sentence with its remedy', () => {
   assert.equal(sentence({ code: 401, message: 'permission denied (401): this needs MODIFY_TOPIC' }),
     'Permission denied: this needs MODIFY_TOPIC (error 401). Ask an administrator for a role with this permission.');
   assert.equal(sentence(new Error('Choose a topic.')), 'Choose a topic.');
+});
+
+test('a merge of rules undoes no new password and no removal', () => {
+  const script = (...lines) => lines.map(([name, hash, roles]) => `add principal "${name}" hash "${hash}" [${roles}]\n`).join('');
+  const base = script(['ann', 'old', ''], ['gone', 'g', ''], ['bob', 'old', ''], ['eve', 'e', '']);
+  const mine = script(['ann', 'old', '"A"'], ['gone', 'g', '"A"'], ['eve', 'e', '"A"']);
+  const theirs = script(['ann', 'new', ''], ['bob', 'new', ''], ['eve', 'e', '']);
+  assert.equal(merged(base, mine, theirs), script(['ann', 'new', ''], ['eve', 'e', '"A"']));
 });

@@ -69,7 +69,7 @@ export function queueActs({ insist, command }, name, problem) {
     }
 
     const done = () => outcome(verb, total - left.size, 'dead');
-    const content = h('p', `${EFFECTS[verb]} Jobs that die or change from now on are left out.`);
+    const content = h('p', `${EFFECTS[verb]} Only the jobs that are dead now are affected.`);
     ask({ title: `${verb} ${counted(total, 'dead job')}`, content, verb, typed: total > 1 && String(total), async run() {
       await eachDeadPage(changePage).catch((error) => {
         throw Object.assign(error, left.size < total && { done: done() });

@@ -3,11 +3,11 @@
 import { act } from '../parts/changes.mjs';
 import { article, bar, field, fill, h, problemText } from '../parts/dom.mjs';
 import { address, change } from '../parts/route.mjs';
-import { ALL } from '../parts/selectors.mjs';
-import { tree } from '../parts/tree.mjs';
-import { watched } from '../parts/watched.mjs';
-import { add, remove } from './acts.mjs';
-import { topic } from './topic.mjs';
+import { ALL } from '../topics/selectors.mjs';
+import { tree } from '../topics/tree.mjs';
+import { watched } from '../topics/watched.mjs';
+import { add, remove } from '../topics/acts.mjs';
+import { topic } from '../topics/topic.mjs';
 
 /** A selector is checked when nothing has been typed for so long. */
 const TYPING_MS = 300;

@@ -16,9 +16,18 @@ const UNKNOWN = 'It is unknown whether the change was made, so check before you 
 export const results = h('ul', { class: 'results', 'aria-label': 'Results of changes', 'aria-live': 'polite' });
 /** What the operator may do, or undefined while that is unknown. @type {Set<string> | undefined} */
 let permissions;
+let isLoggedIn = false;
 
 /** Whether a change has no result yet. */
 export const isWaiting = () => results.querySelector('.waiting') !== null;
+
+/** Takes the dialogs and successes of a login off the page, when it ends and when the next one begins. @param {boolean} begins */
+export function changeLogin(begins) {
+  isLoggedIn = begins;
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close();
+  for (const done of results.querySelectorAll('.good')) done.remove();
+  permit(undefined);
+}
 
 /** Hides the buttons for which the operator lacks the permission. @param {string[] | undefined} granted */
 export function permit(granted) {
@@ -63,23 +72,31 @@ export async function report(title, run, item = h('li')) {
 
 /** @type {Changes.Ask} */
 export function ask({ title, content, verb, run, typed }) {
+  // A preview that was slow must not appear over the login form.
+  if (!isLoggedIn) return;
   const [problem, item] = [problemText(), h('li')];
+  const fields = h('fieldset', content);
   const submit = h('button', { class: DESTRUCTIVE.test(verb) ? 'act danger' : 'act' }, verb);
   const check = () => name && name.setCustomValidity(name.value === typed ? '' : `Type ${typed}`);
   const name = typed && h('input', { autocomplete: 'off', oninput: check });
   const send = (/** @type {Event} */ event) => {
     event.preventDefault();
     attempt(submit, async () => {
-      cancel.textContent = 'Close';
+      cancel.textContent = verb === 'Close' ? 'Back' : 'Close';
       fill(problem, h('span', { class: 'quiet' }, `${WAITING} Closing this dialog does not withdraw the change.`));
-      await report(title, run, item);
+      // What is typed from now on would not be sent.
+      const reporting = report(title, run, item);
+      fields.disabled = true;
+      await reporting.finally(() => { fields.disabled = false; });
       dialog.close();
     }, problem);
   };
   const cancel = h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel');
   const dialog = h('dialog', { 'aria-label': title, onclose: () => dialog.remove() }, h('form', { onsubmit: send },
-    h('h2', title), content, name && field(`Type ${typed} to confirm`, name), problem, submit, cancel));
+    h('h2', title), fields, name && field(`Type ${typed} to confirm`, name), problem, submit, cancel));
   if (name) check();
   document.body.append(dialog);
   dialog.showModal();
+  // The key that has opened the dialog must not confirm it.
+  if (document.activeElement === submit) cancel.focus();
 }

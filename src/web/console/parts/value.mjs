@@ -1,7 +1,7 @@
 // Values of topics: as text, and JSON as a tree that can be folded, with what has changed marked. A value of type json is its text.
 
 import { count, fill, h } from './dom.mjs';
-import { compact, members } from './json.mjs';
+import { compact, members } from '../topics/json.mjs';
 
 /** The members of a JSON array or object are shown in steps of this size. */
 const MEMBERS_STEP = 200;

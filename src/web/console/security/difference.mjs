@@ -24,17 +24,21 @@ export const differenceView = ({ removed, added }) => [
 const subject = (line) => /^(?:"(?:[^"\\]|\\.)*"|(?! hash | \[).)*/.exec(line)?.[0];
 
 /**
- * Makes the changes from `base` to `theirs` in the text `mine`. Where both have changed the same rule, mine stays.
+ * Makes the changes from `base` to `theirs` in the text `mine`. Where both have changed the same rule, mine stays, except for a
+ * principal: its line has the password, so mine would undo a new password or a removal.
  * @param {string} base @param {string} mine @param {string} theirs
  */
 export function merged(base, mine, theirs) {
   const [own, other] = [difference(base, mine), difference(base, theirs)];
   const [edited, removed] = [new Set([...own.removed, ...own.added].map(subject)), new Set(other.removed)];
-  const added = new Set(other.added.filter((line) => !edited.has(subject(line))));
+  const taken = new Set(other.removed.filter((line) => line.startsWith('add principal ')).map(subject));
+  // A principal that I have removed stays removed.
+  const wanted = new Set(statements(mine).map(subject));
+  const added = new Set(other.added.filter((line) => !edited.has(subject(line)) || (taken.has(subject(line)) && wanted.has(subject(line)))));
   // A changed rule keeps its place, because later statements may depend on it.
   const successors = new Map([...added].map((line) => [subject(line), line]));
   const kept = mine.trimEnd().split('\n').flatMap((line) => {
-    if (!removed.has(line.trim())) return [line];
+    if (!removed.has(line.trim()) && !taken.has(subject(line.trim()))) return [line];
     const successor = successors.get(subject(line.trim())) ?? '';
     return added.delete(successor) ? [successor] : [];
   });

@@ -7,6 +7,16 @@ import { MODIFY, NAME, basis, listed, readRules, unquoted, warningsOf, warningsV
 
 const ADDS_OR_REMOVES = new RegExp(`^(add|remove)\\s+principal\\s*${NAME}`, 'i');
 
+/** It outlives a change of the page and of the session. @type {[principal: string | undefined, ReturnType<typeof newEditor>] | undefined} */
+let kept;
+
+/** @param {Context} context */
+export function editor(context) {
+  const { principal } = context.me();
+  if (!kept || kept[0] !== principal) kept = [principal, newEditor(context)];
+  return kept[1];
+}
+
 /** The principals that a script deletes, even if it adds their names again. @param {Security.Rules} rules @param {Security.Script} script */
 function removedBy(rules, { script, replaces }) {
   const [added, removed] = [new Set(), new Set()];
@@ -18,7 +28,7 @@ function removedBy(rules, { script, replaces }) {
 }
 
 /** @param {Context} context */
-export function editor(context) {
+function newEditor(context) {
   const [problem, result, notice] = [problemText(), h('output'), h('div')];
   const placeholder = 'add principal "dashboard" "its password" ["CLIENT"]';
   const text = h('textarea', { rows: 12, spellcheck: 'false', placeholder, oninput: edited });

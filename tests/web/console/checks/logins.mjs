@@ -40,6 +40,15 @@ test('a logout ends the other tabs, and the sessions of a copied cookie', async 
   await Promise.all([first.close(), other.close()]);
 });
 
+test('a login withdraws the cookie that it replaces', async () => {
+  const tab = await logIn('overview');
+  const isRefused = await copyCookie(tab);
+  const body = JSON.stringify({ principal: 'admin', password: cluster.password });
+  await tab.page.evaluate(async (sent) => (await fetch('/v1/login', { method: 'POST', body: sent })).ok, body);
+  await until('the cookie is refused', isRefused);
+  await tab.close();
+});
+
 test('a logout works after the node of the page has ended', async () => {
   const tab = await logIn('overview');
   const isRefused = await copyCookie(tab);

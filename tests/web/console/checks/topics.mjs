@@ -193,3 +193,33 @@ test('live values are counted, and end at a number of topics', async () => {
   await put('many/more', 'int64', 0);
   await sees('Choose a narrower selector');
 });
+
+test('a removal leaves a topic that has replaced the previewed one, and a second Enter does not confirm it', async () => {
+  await put('again/x', 'int64', 1);
+  await visit({ topic: 'again/x' });
+  await button('Remove …').press('Enter');
+  await dialog.waitFor();
+  await page.keyboard.press('Enter');
+  await dialog.waitFor({ state: 'detached' });
+  assert.equal(await valueOf('again/x'), 1);
+
+  await button('Remove …').click();
+  await dialog.waitFor();
+  await drop('again/x');
+  await put('again/x', 'int64', 2);
+  assert.match(await confirm('Remove'), /No topic was removed/);
+  assert.equal(await valueOf('again/x'), 2);
+});
+
+test('a topic that a branch mapping hides is neither set nor removed', async () => {
+  await Promise.all([put('real/a', 'string', 'hidden'), put('mapped/a', 'string', 'shown')]);
+  await cluster.cli('session-trees', 'put', 'real', '--row', '$Principal is "admin" => mapped');
+  await openSet('real/a', 'typed');
+  await dialog.getByRole('checkbox').uncheck();
+  assert.match(await confirm('Set'), /Refused.*branch mapping/);
+  await button('Close').click();
+  await button('Remove …').click();
+  assert.match(await confirm('Remove'), /No topic was removed/);
+  await cluster.cli('session-trees', 'put', 'real', '--row', '$Principal is "nobody" => mapped');
+  await until('the real topic is visible', async () => await valueOf('real/a') === 'hidden');
+});

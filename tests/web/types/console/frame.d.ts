@@ -209,7 +209,7 @@ interface Context {
   /** Sends a query that changes something, and is safe to repeat, until the cluster has answered it. */
   insist<Name extends keyof Answer.To>(query: Record<Name, unknown>): Promise<Answer.To[Name]>;
   /** The content of the reply. It waits through an outage. */
-  command: (command: object) => Promise<{ next?: string; count?: number } | undefined>;
+  command: (command: object) => Promise<{ next?: string; count?: number; topic?: string } | undefined>;
   watch: (selector: string, take: Take, failed: Failed, loaded?: Action) => Action | undefined;
   me: () => Me;
   /** The newest entry of the log. */

@@ -1,13 +1,13 @@
 // Types of the console's pages about topics.
 
-/** `parts/plot.mjs`: a value of a topic, or an event of a time series. */
+/** `topics/plot.mjs`: a value of a topic, or an event of a time series. */
 interface Timed {
   time: number;
   value: unknown;
   author?: string;
 }
 
-/** `parts/tree.mjs`. */
+/** `topics/tree.mjs`. */
 interface Branch {
   path: string;
   name?: string;
@@ -33,20 +33,20 @@ interface Branch {
   isRead?: boolean;
 }
 
-/** `parts/json.mjs`: a member of an object or array, and its JSON text. */
+/** `topics/json.mjs`: a member of an object or array, and its JSON text. */
 interface Member {
   name: string;
   text: string;
 }
 
-/** `parts/shell.mjs`: a value to set. With a version, the topic must still have it; with null, it must have no value. */
+/** `topics/shell.mjs`: a value to set. With a version, the topic must still have it; with null, it must have no value. */
 interface Draft {
   type: string;
   text: string;
   version?: Position | null;
 }
 
-/** `parts/watched.mjs`. */
+/** `topics/watched.mjs`. */
 interface LiveValue {
   path: string;
   value?: unknown;
@@ -63,6 +63,10 @@ declare namespace Answer {
     /** The identifier of the topic. */
     topic: string;
     derived?: boolean;
+    type: Api.TopicType;
+    value?: unknown;
+    version?: Position;
+    properties?: Record<string, string>;
   }
 
   interface To {

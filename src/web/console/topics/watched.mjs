@@ -1,9 +1,9 @@
 // The live values of all topics that a selector selects.
 
-import { count, fill, h, into, perFrame, problemText, say, toggle } from './dom.mjs';
-import { live } from './live.mjs';
-import { table } from './table.mjs';
-import { asText, line } from './value.mjs';
+import { count, fill, h, into, perFrame, problemText, say, toggle } from '../parts/dom.mjs';
+import { live } from '../parts/live.mjs';
+import { table } from '../parts/table.mjs';
+import { asText, line } from '../parts/value.mjs';
 
 /** The page keeps the value of each topic. */
 const TOPICS_MAX = 10000;

@@ -1,6 +1,6 @@
 // Buttons that copy how to read or set a topic in a shell.
 
-import { button, problemText } from './dom.mjs';
+import { button, problemText } from '../parts/dom.mjs';
 import { typed } from './editor.mjs';
 
 /** @param {string} text */

@@ -2,10 +2,10 @@
 
 import { ask } from '../parts/changes.mjs';
 import { choice, count, counted, field, h } from '../parts/dom.mjs';
-import { editor, typed } from '../parts/editor.mjs';
+import { editor, typed } from './editor.mjs';
 import { change, route } from '../parts/route.mjs';
-import { selectorSets } from '../parts/selectors.mjs';
-import { shell } from '../parts/shell.mjs';
+import { selectorSets } from './selectors.mjs';
+import { shell } from './shell.mjs';
 import { print } from '../parts/value.mjs';
 
 /** Topics of one removal. */
@@ -50,11 +50,18 @@ export function add({ command }) {
   } });
 }
 
+/**
+ * Whether a change of this path would affect the topic that was shown. Another one may have replaced it, and a branch mapping applies
+ * to reads, but not to changes.
+ * @param {Context} context @param {Answer.Row} row
+ */
+const isAtItsPath = ({ command }, { path, topic }) => command({ open_topic: { path } }).then((reply) => reply?.topic === topic,
+  (error) => error.code !== NO_TOPIC && Promise.reject(Object.assign(error, { outcomeUnknown: false })));
+
 /** Sets a topic, by default only if it still has the value that the dialog began with. @param {Context} context @param {string} path */
 export async function set(context, path) {
   // Only an answer has the line breaks of JSON; events have spaces for them.
-  const look = async () => (await context.read({ fetch: { selector: `>${path}`, values: 0 } })).rows.at(0);
-  const row = await look();
+  const row = (await context.read({ fetch: { selector: `>${path}`, values: 0 } })).rows.at(0);
   if (!row) throw new Error('There is no topic at this path any more.');
   const { type, value, version = null } = row;
   const original = value === undefined || value === null ? '' : print(value);
@@ -64,15 +71,11 @@ export async function set(context, path) {
   const content = [field(`Value (${type})`, input), h('label', only, version ? ` Only if it is still the value of ${version}` : ' Only if it still has no value'),
     type !== 'binary' && shell(context, path, draft)];
   const again = 'Close this dialog, check the topic, and set it again.';
-  const replaced = `Somebody has removed or replaced this topic meanwhile. ${again}`;
+  const replaced = `Somebody has removed or replaced this topic meanwhile, or a branch mapping shows it to you from another path. ${again}`;
   ask({ title: `Set ${path}`, content, verb: 'Set', async run() {
     const constraint = only.checked ? [version ? { version: { version } } : 'no_value'] : [];
     const setting = { value: typed(type, text()), path, constraint };
-    // Only a version distinguishes the topic from a later one at the same path, whose type the node would convert the value to.
-    if (!only.checked || !version) {
-      const now = await look().catch((error) => Promise.reject(Object.assign(error, { outcomeUnknown: false })));
-      if (now?.topic !== row.topic) throw new Error(replaced);
-    }
+    if (!await isAtItsPath(context, row)) throw new Error(replaced);
     const reply = await context.command({ set_topic: setting })
       .catch(explained([UNSATISFIED], `Somebody has changed this topic since the dialog was opened. ${again}`)).catch(explained([NO_TOPIC], replaced));
     return reply ? 'Set 1 topic.' : 'The topic already had this value.';
@@ -81,25 +84,26 @@ export async function set(context, path) {
 
 /** The topics that a selector selects now, and the number of those that are derived. @param {Context} context @param {string} selector */
 async function preview({ read }, selector) {
-  /** @type {string[]} */
-  const paths = [];
+  /** @type {Answer.Row[]} */
+  const found = [];
   let derived = 0;
   for (let from; ;) {
     /** @type {Answer.To['fetch']} */
     const { rows, more } = await read({ fetch: { selector, from, properties: true } });
-    for (const { path, derived: isDerived } of rows) {
-      if (isDerived) derived += 1;
-      else paths.push(path);
+    for (const row of rows) {
+      if (row.derived) derived += 1;
+      else found.push(row);
     }
-    const isCut = paths.length > REMOVED_MAX;
-    if (isCut || !more || !rows.length) return { paths: paths.slice(0, REMOVED_MAX), isCut, derived };
+    const isCut = found.length > REMOVED_MAX;
+    if (isCut || !more || !rows.length) return { rows: found.slice(0, REMOVED_MAX), isCut, derived };
     from = { path: rows.at(-1)?.path, inclusive: false };
   }
 }
 
 /** Removes the topics that a selector selects now, and none that is added later. @param {Context} context @param {string} selector */
 export async function remove(context, selector) {
-  const { paths, isCut, derived } = await preview(context, selector);
+  const { rows, isCut, derived } = await preview(context, selector);
+  const paths = rows.map(({ path }) => path);
   const kept = derived > 0 && `${counted(derived, 'topic')} cannot be removed, being derived by a view or a remote server. ${DERIVED}`;
   if (!paths.length) throw new Error(kept || `No topic matches ${selector}, so there is nothing to remove.`);
   const content = [h('code', selector),
@@ -110,7 +114,8 @@ export async function remove(context, selector) {
     let removed = 0;
     const done = () => `Removed ${counted(removed, 'topic')}.`;
     try {
-      for (const some of selectorSets(paths)) {
+      const isSame = await Promise.all(rows.map((row) => isAtItsPath(context, row)));
+      for (const some of selectorSets(paths.filter((_, at) => isSame[at]))) {
         /** @type {string | undefined} */
         let from;
         do {
@@ -122,7 +127,7 @@ export async function remove(context, selector) {
     } catch (error) {
       throw Object.assign(/** @type {Failure} */ (error), removed > 0 && { done: done() });
     }
-    const why = 'A topic is skipped if it is already gone, if you lack MODIFY_TOPIC for it, or if it comes from a view or a remote server.';
+    const why = 'A topic is skipped if it is already gone or replaced, if you lack MODIFY_TOPIC for it, or if a branch mapping shows it from another path.';
     if (!removed) throw new Error(`No topic was removed. ${why}`);
     return [done(), removed < paths.length && `Skipped ${count(paths.length - removed)}. ${why}`, kept].filter(Boolean).join(' ');
   } });

@@ -1,11 +1,11 @@
 // The values that a topic has had, or the events of a time series, with their chart. A click on a row opens its value.
 
-import { button, clock, h, problemText, say } from './dom.mjs';
-import { live } from './live.mjs';
+import { button, clock, h, problemText, say } from '../parts/dom.mjs';
+import { live } from '../parts/live.mjs';
 import { plot } from './plot.mjs';
-import { records } from './records.mjs';
-import { table } from './table.mjs';
-import { line, valueView } from './value.mjs';
+import { records } from '../parts/records.mjs';
+import { table } from '../parts/table.mjs';
+import { line, valueView } from '../parts/value.mjs';
 
 const PAGE_VALUES = 50;
 /** A node searches a limited part of the log for one answer, which may therefore be empty. One search takes at most this many answers. */

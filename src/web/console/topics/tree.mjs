@@ -1,10 +1,10 @@
 // The topic tree: branches are read in pages, and only the visible rows are in the document and are kept up to date.
 
-import { counted, fill, h, say } from './dom.mjs';
-import { live } from './live.mjs';
+import { counted, fill, h, say } from '../parts/dom.mjs';
+import { live } from '../parts/live.mjs';
 import { ALL, selectorSets } from './selectors.mjs';
-import { windowed } from './table.mjs';
-import { line as preview } from './value.mjs';
+import { windowed } from '../parts/table.mjs';
+import { line as preview } from '../parts/value.mjs';
 
 /** Rows for one page of a branch: at most two of each child, which say whether there are topics below it. */
 const PAGE_ROWS = 1000;

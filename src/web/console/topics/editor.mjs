@@ -1,6 +1,6 @@
 // Values that the operator types, in the form of commands. Nothing is rounded or rewritten on the way.
 
-import { h } from './dom.mjs';
+import { h } from '../parts/dom.mjs';
 
 const LINE_END = /\r\n?|\n/g;
 

@@ -2,10 +2,10 @@
 
 import { act } from '../parts/changes.mjs';
 import { facts, fill, h, into, perFrame, problemText, toggle } from '../parts/dom.mjs';
-import { history } from '../parts/history.mjs';
+import { history } from './history.mjs';
 import { live } from '../parts/live.mjs';
 import { address } from '../parts/route.mjs';
-import { shell } from '../parts/shell.mjs';
+import { shell } from './shell.mjs';
 import { asText, valueView } from '../parts/value.mjs';
 import { remove, set } from './acts.mjs';
 

@@ -1,7 +1,7 @@
 // The chart of a topic whose values are numbers, or JSON with numeric fields.
 
-import { chart } from './chart.mjs';
-import { field, h } from './dom.mjs';
+import { chart } from '../parts/chart.mjs';
+import { field, h } from '../parts/dom.mjs';
 
 /** Fields of one value that can be chosen. */
 const FIELDS_MAX = 100;
