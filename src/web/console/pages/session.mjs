@@ -42,7 +42,8 @@ const tile = (name, figure, remark) => [name, [h('b', figure), h('small', remark
 function rateTile(name, activity, counter, noun) {
   const { connection: now, previous } = activity;
   const rate = now && previous && 1000 * (now[counter] - previous[counter]) / (now.uptime_ms - previous.uptime_ms);
-  return tile(name, rate === undefined ? '–' : `${count(rate)}/s`, now && `${counted(now[counter], noun)} on this connection`);
+  const total = now && `${counted(now[counter], noun)} on this connection${counter === 'events' ? ', without initial values' : ''}`;
+  return tile(name, rate === undefined ? '–' : `${count(rate)}/s`, total);
 }
 
 /** @param {Inspected} inspected @param {boolean} isOld */

@@ -85,10 +85,11 @@ export function history(read, { path, type, properties, version }, readable, cha
   return {
     element: piece.element,
     chart: figure.element,
-    /** Continues the list with a live value. @param {{ value: unknown, version: Position, initial: boolean }} event */
+    /** Continues the list with a live value. @param {{ value: unknown, version: Position, initial: boolean, transient?: boolean }} event */
     take(event) {
       // An event of a series may be an edit of any earlier one.
       if (isSeries) changes += 1;
+      else if (event.transient) return;
       else if (!event.initial) found.add(event.version, { time: Date.now(), value: event.value });
       else if (event.version !== version) {
         // Values may have been missed. The log has them, with their times.

@@ -46,10 +46,10 @@ function follow(context, row, ended) {
   const past = history(context.read, row, readable, draw);
   const stop = context.watch(`>${path}`, (event) => {
     if (event.type === 'unsubscribed') ended();
-    // A transient value is only sent, and the topic keeps the value that it had.
-    if (event.type !== 'value' || event.transient) return;
+    if (event.type !== 'value') return;
     past.take(event);
-    show(event);
+    // A transient value is only sent, and the topic keeps the value that it had.
+    if (!event.transient) show(event);
   }, into(problem));
 
   /** Shows a value, unless a later one is there. @param {Pick<Answer.Row, 'value' | 'version'>} now */
