@@ -138,8 +138,8 @@ async function endLogin() {
   await ending.close();
 }
 
-/** Returns false if somebody has to log in. */
-async function open() {
+/** Returns false if somebody has to log in. @param {boolean} mayDeleteCookie */
+async function open(mayDeleteCookie) {
   // A session without credentials would be audited as a refusal. If this node has ended, the others are tried.
   const credentials = fetch('/console/credentials', { signal: AbortSignal.timeout(STATUS_MS) }).then((answer) => answer.json()).catch(() => true);
   const [hasCredentials] = await Promise.all([credentials, findNodes()]);
@@ -153,7 +153,7 @@ async function open() {
   const opened = await connect(['/', ...health.nodes.map(({ web }) => web)], options).catch(async (error) => {
     if (!UNKNOWN.includes(error.code)) throw error;
     // A cookie that is no longer valid would be audited as a refusal at every visit.
-    await deleteCookie().catch(() => {});
+    if (mayDeleteCookie) await deleteCookie().catch(() => {});
   });
   if (!opened) return false;
   session = opened;
@@ -194,7 +194,8 @@ async function open() {
 /** Opens a session as soon as there is a node. @param {string | false} reason why a login may be needed */
 async function begin(reason = false) {
   try {
-    if (!await open()) askForLogin(reason);
+    // A login in another tab may have ended this one, and be about to set its cookie.
+    if (!await open(reason !== ENDED)) askForLogin(reason);
   } catch (error) {
     const { code, cause } = /** @type {Failure} */ (error);
     if (code) {

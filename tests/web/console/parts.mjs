@@ -121,4 +121,5 @@ test('a merge of rules undoes no new password and no removal', () => {
   const mine = script(['ann', 'old', '"A"'], ['gone', 'g', '"A"'], ['eve', 'e', '"A"']);
   const theirs = script(['ann', 'new', ''], ['bob', 'new', ''], ['eve', 'e', '']);
   assert.equal(merged(base, mine, theirs), script(['ann', 'new', ''], ['eve', 'e', '"A"']));
+  assert.equal(merged(script(['ann', 'old', '']), 'add principal "ann" "a new password" []', '').trim(), '');
 });

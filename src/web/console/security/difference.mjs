@@ -21,7 +21,7 @@ export const differenceView = ({ removed, added }) => [
 ];
 
 /** What a statement is about, without the password or the list that it sets. @param {string} line */
-const subject = (line) => /^(?:"(?:[^"\\]|\\.)*"|(?! hash | \[).)*/.exec(line)?.[0];
+const subject = (line) => /^add principal "(?:[^"\\]|\\.)*"|^(?:"(?:[^"\\]|\\.)*"|(?! hash | \[).)*/.exec(line)?.[0];
 
 /**
  * Makes the changes from `base` to `theirs` in the text `mine`. Where both have changed the same rule, mine stays, except for a
@@ -31,7 +31,7 @@ const subject = (line) => /^(?:"(?:[^"\\]|\\.)*"|(?! hash | \[).)*/.exec(line)?.
 export function merged(base, mine, theirs) {
   const [own, other] = [difference(base, mine), difference(base, theirs)];
   const [edited, removed] = [new Set([...own.removed, ...own.added].map(subject)), new Set(other.removed)];
-  const taken = new Set(other.removed.filter((line) => line.startsWith('add principal ')).map(subject));
+  const taken = new Set([...other.removed, ...other.added].filter((line) => line.startsWith('add principal ')).map(subject));
   // A principal that I have removed stays removed.
   const wanted = new Set(statements(mine).map(subject));
   const added = new Set(other.added.filter((line) => !edited.has(subject(line)) || (taken.has(subject(line)) && wanted.has(subject(line)))));

@@ -143,7 +143,7 @@ final class QueueWorker implements Registration {
             nextAt = Math.min(nextAt, result.lease().dueAt());
         }
         // A command that went ahead of the batch would split the jobs into two groups, which take turns from then on.
-        if (nextAt > now && (arriving > 0 || jobThreads.hasWaiting())) {
+        if (!isStopping && nextAt > now && (arriving > 0 || jobThreads.hasWaiting())) {
             timer = nextAt == Long.MAX_VALUE ? null : channel.threads.after(nextAt - now, this::wake);
             return;
         }
