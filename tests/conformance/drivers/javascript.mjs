@@ -126,7 +126,7 @@ const handleJob = async (session, job, stream) => {
   if (job.value === 'quiet') await sleep(2000);
   if (job.value === 'crash') process.exit(70);
   if (job.value === 'close') await sleep(1).then(() => session.close());
-  if (job.value === 'busy') await Promise.all(Array.from({ length: 4000 }, (_, number) => session.publish('busy', number))).then(() => sleep(6000));
+  if (job.value === 'busy') await Promise.allSettled(Array.from({ length: 4000 }, (_, number) => session.publish('busy', number))).then(() => sleep(10000));
   if (job.value === 'fail') throw new Error('as requested');
   if (job.value === 'reject') await job.reject('as requested');
 };

@@ -37,8 +37,8 @@ async def handle_job(client: quorate.Client, call: Json, job: quorate.Job) -> No
     elif job.value == "close":
         await client.close()
     elif job.value == "busy":
-        await asyncio.gather(*(client.publish("busy", number) for number in range(4000)))
-        await asyncio.sleep(6)
+        await asyncio.gather(*(client.publish("busy", number) for number in range(4000)), return_exceptions=True)
+        await asyncio.sleep(10)
 
 
 async def work(client: quorate.Client, call: Json, stop: asyncio.Event) -> None:

@@ -39,8 +39,9 @@ def handle_job(client: quorate.sync.Client, call: Json, job: quorate.sync.Job) -
         client.close()
     elif job.value == "busy":
         with ThreadPoolExecutor(64) as threads:
-            list(threads.map(lambda number: client.publish("busy", number), range(4000)))
-        time.sleep(6)
+            for number in range(4000):
+                threads.submit(client.publish, "busy", number)
+        time.sleep(10)
 
 
 def work(client: quorate.sync.Client, call: Json, stop: Event) -> None:

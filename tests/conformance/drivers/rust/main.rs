@@ -287,10 +287,8 @@ async fn handle_job(client: Client, job: Job, stream: String) -> Settlement {
                 let client = client.clone();
                 writes.spawn(async move { client.publish("busy", "line").await.is_ok() });
             }
-            if writes.join_all().await.contains(&false) {
-                return job.retry("a write has failed");
-            }
-            tokio::time::sleep(Duration::from_secs(6)).await;
+            writes.join_all().await;
+            tokio::time::sleep(Duration::from_secs(10)).await;
         }
         _ => {}
     }

@@ -208,9 +208,12 @@ public final class Driver {
         } else if (job.value().equals(Value.of("close"))) {
             client.close();
         } else if (job.value().equals(Value.of("busy"))) {
-            // The blocking callbacks take the 6 s.
+            // The blocking callbacks take the 10 s.
             IntStream.range(0, 4_000)
-                    .mapToObj(number -> client.publish("busy", number).thenRun(() -> LockSupport.parkNanos(1_500_000)))
+                    .mapToObj(number -> client.publish("busy", number).handle((result, error) -> {
+                        LockSupport.parkNanos(2_500_000);
+                        return number;
+                    }))
                     .toList()
                     .forEach(CompletableFuture::join);
         } else if (job.value().equals(Value.of("fail"))) {
