@@ -12,7 +12,7 @@ Call = tuple[Callable[..., Json], *tuple[str, ...]]
 
 def each(calls: dict[str, Call]) -> dict[str, Json]:
     """Runs commands, a few at a time."""
-    with ThreadPoolExecutor(4) as pool:
+    with ThreadPoolExecutor(2) as pool:
         found = {name: pool.submit(*call) for name, call in calls.items()}
         return {name: future.result() for name, future in found.items()}
 
