@@ -1,9 +1,9 @@
 // The option `jsonText`: values of the type json as their text, because parsing rounds numbers and reorders members.
 
+import { utf8Decoder, utf8Encoder } from './binary.mjs';
 import { QuorateError } from './errors.mjs';
 
-const textDecoder = new TextDecoder();
-const [QUOTE, BACKSLASH, COMMA, OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT] = new TextEncoder().encode('"\\,[]{}');
+const [QUOTE, BACKSLASH, COMMA, OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT] = utf8Encoder.encode('"\\,[]{}');
 
 /** The text of the JSON value with which the bytes begin. The rest of an event's line may follow it. @param {Uint8Array} bytes */
 export function leadingJson(bytes) {
@@ -16,7 +16,7 @@ export function leadingJson(bytes) {
     else if (byte === OPEN_ARRAY || byte === OPEN_OBJECT) depth += 1;
     else if (byte === CLOSE_ARRAY || byte === CLOSE_OBJECT) depth -= 1;
   }
-  return textDecoder.decode(bytes.subarray(0, end));
+  return utf8Decoder.decode(bytes.subarray(0, end));
 }
 
 const tooOld = () => new QuorateError(514, 'this node is too old to send JSON values as exact text; upgrade it, or connect to an upgraded node');

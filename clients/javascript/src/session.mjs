@@ -1,5 +1,6 @@
 // What programs call. `../quorate.d.ts` describes each method.
 
+import { base64Answer } from './binary.mjs';
 import { Channel } from './connection/channel.mjs';
 import { Renewal, credentialsOf } from './connection/credentials.mjs';
 import { Login } from './connection/login.mjs';
@@ -338,12 +339,12 @@ export class Session extends EventTarget {
 
   /** @type {Api.Session['read']} */
   async read(query, options) {
-    return this.#channel.reads.read(query, vetted('read', options));
+    return base64Answer(await this.#channel.reads.read(query, vetted('read', options)));
   }
 
   /** @type {Api.Session['command']} */
   async command(command, options) {
-    return this.#writer.command(/** @type {Wire.Command} */ (command), vetted('command', options));
+    return base64Answer(await this.#writer.command(/** @type {Wire.Command} */ (command), vetted('command', options)));
   }
 
   /** @type {Api.Session['close']} */

@@ -78,6 +78,7 @@ declare global {
       node: string;
       nodes: { address: string }[];
       limits: Limits;
+      features?: number;
       /** The text `fresh` has neither member. */
       verdict: { continuous?: { position: Position }; reset?: Reset & { position: Position } };
     }
@@ -94,7 +95,7 @@ declare global {
       properties?: Declared.Properties;
     }
 
-    type Delta = (string | [offset: number, length: number])[];
+    type Delta = (Own.Content | [offset: number, length: number])[];
 
     interface SeriesEvent {
       sequence: number;
@@ -114,15 +115,16 @@ declare global {
       v?: unknown;
       d?: Delta;
       base?: Position;
-      /** Added by the client: the JSON text of `v`, as the base of the next delta. */
+      /** Added by the client: the JSON text of `v`, if a delta has made it. */
       bytes?: Uint8Array;
       h?: Record<string, string>;
       transient?: boolean;
       last?: boolean;
       /** Its command has written only one topic. */
       single?: boolean;
-      /** Added by the client: the length of the line. */
+      /** Added by the client: the length of the line with its raw values, and its text. */
       length: number;
+      text: string;
     }
 
     /** A line of the event stream, or an initial value. */
@@ -274,13 +276,24 @@ declare global {
     type Options = Api.Options & { WebSocket: SocketClass; timeout: number; renewSession: boolean; mayProbe: boolean };
     type SocketClass = new (url: string, protocols: string[]) => Socket;
 
+    type Content = string | Uint8Array;
+
+    /** Lines to send. The text has a mark in place of each raw value. */
+    interface Line {
+      text: string;
+      raws: Uint8Array[];
+    }
+
     /** As much of a WebSocket as the client uses. */
     interface Socket {
       onopen?: () => void;
       onerror?: (event: { message?: string }) => void;
       onclose?: () => void;
-      onmessage?: (event: { data: string }) => void;
-      send(text: string): void;
+      binaryType?: string;
+      onmessage?: (event: { data: Content | ArrayBuffer }) => void;
+      send(data: Content): void;
+      /** Only the library's socket for Node.js has this. */
+      sendParts?(parts: Uint8Array[]): void;
       close(): void;
     }
 
@@ -290,7 +303,8 @@ declare global {
       handlers: Set<Handler>;
       /** Values up to here have arrived. */
       until?: Position;
-      base?: { version: Position; bytes: Uint8Array };
+      base?: Content;
+      baseVersion?: Position;
       newest?: Declared.ValueEvent;
       /** The session is no longer subscribed to it, or has had a reset since. */
       hasEnded?: boolean;
@@ -388,8 +402,7 @@ declare global {
     }
 
     /** A command until it is answered for good. */
-    interface Entry extends Sequels {
-      text: string;
+    interface Entry extends Sequels, Line {
       /** Under which it was sent last. */
       number: number;
       isExpired?: boolean;
@@ -400,11 +413,13 @@ declare global {
       reject(error: unknown): void;
     }
 
-    interface Read {
-      text: string;
-      isRequest: unknown;
+    type Lane = Record<'unsent' | 'sent', Set<Read>>;
+
+    interface Read extends Line {
+      number: number;
+      lane: Lane;
       isLogin: unknown;
-      isSent?: boolean;
+      timer: Timer;
       resolve(reply: Wire.ReadAnswer['reply']): void;
       reject(error: unknown): void;
     }

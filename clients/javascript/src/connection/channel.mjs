@@ -1,5 +1,6 @@
 // A session as the protocol has it: opened, moved from node to node, and ended. See `docs/reference/protocol.md`, §8.
 
+import { RAW_VALUES } from '../binary.mjs';
 import { ENDED, QuorateError, TRANSIENT, closed } from '../errors.mjs';
 import { Handlers } from '../services/handlers.mjs';
 import { sleep, within } from '../time.mjs';
@@ -17,8 +18,8 @@ const CLOCK_MARGIN_MS = 5_000;
 /** The session or its credentials have expired. After any other end, a new session would overrule somebody's decision. */
 const RENEWABLE = [...ENDED, 225];
 
-/** Features of a hello: the client answers calls, skips unknown values, and reads idle heartbeats and pieces. */
-const FEATURES = 8 + 32 + 64 + 512;
+/** Features of a hello: the client answers calls, skips unknown values, and reads idle heartbeats, pieces and raw values. */
+const FEATURES = 8 + 32 + 64 + 512 + RAW_VALUES;
 const JSON_TEXT = 2048;
 const TEXT_DELTAS = 256;
 
@@ -301,6 +302,7 @@ export class Channel {
     this.search.found(connection.url);
     connection.limits = welcome.limits;
     connection.node = welcome.node;
+    connection.hasRawValues = Boolean((welcome.features ?? 0) & RAW_VALUES);
     this.search.learn(welcome.nodes);
     [this.id, this.#cluster] = [welcome.session, welcome.cluster];
     this.#secrets = resume ? [welcome.secret, resume.secret] : [welcome.secret];

@@ -121,7 +121,8 @@ export class Commands {
 
   /** @param {Wire.Command} command @param {Own.Sequels} sequels */
   #entryOf(command, { timeout = this.#timeout, ...sequels } = {}) {
-    const entry = /** @type {Own.Entry} */ ({ text: lineOf(command), ...sequels });
+    const { text, raws } = lineOf(command);
+    const entry = /** @type {Own.Entry} */ ({ text, raws, ...sequels });
     entry.answer = new Promise((resolve, reject) => Object.assign(entry, { resolve, reject }));
     if (timeout <= DELAY_MS_MAX) {
       const timer = setTimeout(() => this.#expire(entry), timeout);
@@ -176,8 +177,8 @@ export class Commands {
     }
     while (!this.#pause && this.#cursor - first < link.limits.in_flight_max) {
       if (this.#cursor >= this.#next && !this.#numberNext()) break;
-      const { text } = /** @type {Own.Entry} */ (this.#commands.get(this.#cursor));
-      link.send(`{"n":${this.#cursor},"command":${text}}`);
+      const { text, raws } = /** @type {Own.Entry} */ (this.#commands.get(this.#cursor));
+      link.send(`{"n":${this.#cursor},"command":${text}}`, raws);
       this.#cursor += 1;
       link.isAwaited = true;
     }
@@ -205,7 +206,7 @@ export class Commands {
    */
   #repeat(entry, command) {
     try {
-      if (command) entry.text = lineOf(command);
+      if (command) Object.assign(entry, lineOf(command));
     } catch (error) {
       entry.reject(error);
       return;

@@ -1,7 +1,8 @@
 // One WebSocket, and its lines.
 
+import { base64Line, joined, lengthOf, rawParts } from '../binary.mjs';
 import { QuorateError } from '../errors.mjs';
-import { baseOf } from '../topics/deltas.mjs';
+import { LineReader } from './line_reader.mjs';
 
 /** Time for a connection, and for the answer to a hello. */
 const ATTEMPT_MS = 5_000;
@@ -10,18 +11,8 @@ const LOOKUP_MS = 30_000;
 /** The node's pings wait behind a long download, so the client sends signs of life unasked. */
 const KEEPALIVE_MS = 1_000;
 const KEEPALIVE_LENGTH = 8 * 1024;
-
-/** @type {(text: string, jsonText: boolean) => Wire.Line} */
-function parse(text, jsonText) {
-  const line = JSON.parse(text);
-  if (line.initial?.request > Number.MAX_SAFE_INTEGER) {
-    // A number does not keep all digits.
-    line.initial.request = BigInt(/** @type {string[]} */ (/"request":"?(\d+)/.exec(text))[1]);
-  }
-  line.length = text.length;
-  if (line.v !== undefined) line.bytes = baseOf(text, jsonText);
-  return line;
-}
+/** A node answers only after a whole message has arrived, so lines are joined only up to this length. */
+const BATCH_LENGTH = 16 * 1024;
 
 /** A connection to one node. Its lines wait while nobody takes them. */
 export class Connection {
@@ -37,8 +28,12 @@ export class Connection {
   held = new Set();
   /** Called for each message, even if it completes no line. @type {(() => void) | undefined} */
   heard;
-  /** The start of a line that the next message continues. */
-  partial = '';
+  reader = new LineReader(this.lines);
+  /** Its node has announced raw values in the welcome. */
+  hasRawValues = false;
+  /** The lines that were given since the last message. @type {Own.Line} */
+  #batch = { text: '', raws: [] };
+  #batchLength = 0;
   /** The length of the longest message since the last ping. */
   longestSent = 0;
   /** The unanswered pings, each with `longestSent` at its time. @type {{ time: number, upload: number }[]} */
@@ -63,11 +58,9 @@ export class Connection {
   limits = { in_flight_max: 0, reads_max: 0, beat_ms: 0, reconnect_timeout_ms: 0 };
   /** @type {Own.Socket | undefined} */
   #socket;
-  #jsonText;
 
-  /** @param {string} url @param {Own.SocketClass} Socket @param {() => boolean} isNeeded @param {boolean} jsonText */
-  constructor(url, Socket, isNeeded, jsonText) {
-    this.#jsonText = jsonText;
+  /** @param {string} url @param {Own.SocketClass} Socket @param {() => boolean} isNeeded */
+  constructor(url, Socket, isNeeded) {
     this.url = url;
     /** @type {Promise<void>} */
     this.opened = new Promise((resolve, reject) => {
@@ -87,6 +80,7 @@ export class Connection {
         if (waited > LOOKUP_MS || !isNeeded()) end();
       }, ATTEMPT_MS);
       this.#socket = new Socket(`${url.replace(/^http/, 'ws')}v1/ws`, ['quorate.json.1']);
+      this.#socket.binaryType = 'arraybuffer';
       this.#socket.onopen = () => {
         clearInterval(timer);
         hasOpened = true;
@@ -94,20 +88,18 @@ export class Connection {
       };
       this.#socket.onerror = ({ message }) => end(message);
       this.#socket.onclose = () => end();
-      this.#socket.onmessage = ({ data }) => this.#receive(data);
+      this.#socket.onmessage = ({ data }) => this.#receive(typeof data === 'string' || ArrayBuffer.isView(data) ? data : new Uint8Array(data));
     });
   }
 
-  /** @param {string} data */
+  /** @param {Own.Content} data */
   #receive(data) {
     this.#receivedSinceSent += data.length;
     if (this.#receivedSinceSent >= KEEPALIVE_LENGTH && performance.now() - this.#sentAt >= KEEPALIVE_MS) this.send('\n');
     this.heard?.();
     try {
-      const texts = data.split('\n');
-      texts[0] = this.partial + texts[0];
-      this.partial = texts.pop() ?? '';
-      for (const text of texts) if (text) this.lines.push(parse(text, this.#jsonText));
+      if (typeof data === 'string') this.reader.readText(data);
+      else this.reader.readBytes(data);
       this.reason = this.lines.at(-1)?.close;
       this.pump();
     } catch (error) {
@@ -157,15 +149,37 @@ export class Connection {
     return Object(line).reply?.answer.session;
   }
 
-  /** @param {string} text */
-  send(text) {
-    this.#sentAt = performance.now();
+  /** Lines that the program gives before it yields share a message. @param {string} text @param {Uint8Array[]} raws */
+  send(text, raws = []) {
+    if (raws.length > 0 && !this.hasRawValues) {
+      this.send(base64Line({ text, raws }));
+      return;
+    }
     this.#receivedSinceSent = 0;
-    this.longestSent = Math.max(this.longestSent, text.length);
-    if (!this.isClosed) this.#socket?.send(text);
+    const length = text.length + lengthOf(raws) + 1;
+    if (this.#batchLength + length > BATCH_LENGTH) this.#flush();
+    if (this.#batchLength === 0) Promise.resolve().then(() => this.#flush());
+    this.#batch.text += this.#batchLength === 0 ? text : `\n${text}`;
+    for (const raw of raws) this.#batch.raws.push(raw);
+    this.#batchLength += length;
+  }
+
+  #flush() {
+    const [batch, length, socket] = [this.#batch, this.#batchLength, this.#socket];
+    if (length === 0) return;
+    this.#batch = { text: '', raws: [] };
+    this.#batchLength = 0;
+    this.#sentAt = performance.now();
+    this.longestSent = Math.max(this.longestSent, length);
+    if (this.isClosed || !socket) return;
+    if (batch.raws.length === 0) socket.send(batch.text);
+    else if (socket.sendParts) socket.sendParts(rawParts(batch));
+    else socket.send(joined(rawParts(batch)));
   }
 
   close() {
+    // A goodbye may be waiting.
+    this.#flush();
     // A socket may report its close as an error.
     if (this.isClosed) return;
     this.isClosed = true;

@@ -52,7 +52,7 @@ export class Liveness {
     const isUnconfirmed = this.#channel.mayRenew && Date.now() - this.confirmedAt > Math.max(this.#channel.reconnectMs / 4, CONFIRM_MS_MIN);
     if ((link.longestSent >= this.#tickBytes || isUnconfirmed) && link.pings.length === 0) this.#ping(link);
     const uploads = link.pings.map(({ upload }) => upload);
-    const transfer = Math.floor(Math.max(link.longestSent, ...uploads, link.partial ? PIECE_BYTES : 0) / this.#tickBytes);
+    const transfer = Math.floor(Math.max(link.longestSent, ...uploads, link.reader.isWithinLine ? PIECE_BYTES : 0) / this.#tickBytes);
     if (link.pinged === undefined) {
       const usual = link.limits.beat_ms;
       const beat = ((link.idleMs ?? usual) + usual / 4) / TICK_MS;

@@ -1,5 +1,7 @@
 // A WebSocket for Node.js 20.
 
+import { joined, lengthOf } from '../binary.mjs';
+
 /** RFC 6455 without extensions, for versions of Node without a WebSocket. */
 export async function nodeWebSocket() {
   // Bundlers ignore a variable name.
@@ -7,7 +9,11 @@ export async function nodeWebSocket() {
   const load = (name) => import(/* webpackIgnore: true */ /* @vite-ignore */ `node:${name}`);
   /** @type {[typeof import('http'), typeof import('https'), typeof import('crypto')]} */
   const [http, https, { createHash, randomBytes, randomInt }] = await Promise.all([load('http'), load('https'), load('crypto')]);
-  const [TEXT, CLOSE, PING, PONG] = [1, 8, 9, 10];
+  const [TEXT, BINARY, CLOSE, PING, PONG] = [1, 2, 8, 9, 10];
+  /** The longest head of a frame, rounded up so that the payload is aligned for masking by words. */
+  const HEAD_BYTES = 16;
+  /** @param {Buffer[]} parts */
+  const whole = (parts) => (parts.length === 1 ? parts[0] : Buffer.concat(parts));
   const ended = new Error('the connection has ended');
 
   return class {
@@ -15,7 +21,7 @@ export async function nodeWebSocket() {
     onclose = () => {};
     /** @type {(error: Error) => void} */
     onerror = () => {};
-    /** @type {(event: { data: string }) => void} */
+    /** @type {(event: { data: string | Buffer }) => void} */
     onmessage = () => {};
     #request;
     /** @type {import('net').Socket | undefined} */
@@ -38,72 +44,96 @@ export async function nodeWebSocket() {
       this.#request.on('error', end).on('response', end).on('upgrade', (response, socket, head) => {
         this.#socket = socket.on('error', () => {});
         const { 'sec-websocket-accept': accepted, 'sec-websocket-protocol': chosen } = response.headers;
-        if (accepted === accept && chosen === protocol) this.#receive(socket, head).then(end, end);
+        if (accepted === accept && chosen === protocol) this.#receive(socket, head, end);
         else end();
       });
     }
 
-    /** @param {AsyncIterable<Buffer>} socket @param {Buffer} bytes */
-    async #receive(socket, bytes) {
-      const chunks = socket[Symbol.asyncIterator]();
-      /** @param {number} count */
-      const take = async (count) => {
-        if (bytes.length < count) {
-          // The chunks of a large frame are joined once.
-          const parts = [bytes];
-          for (let length = bytes.length; length < count; ) {
-            const { done, value } = await chunks.next();
-            if (done) throw ended;
-            parts.push(value);
-            length += value.length;
-          }
-          bytes = Buffer.concat(parts);
+    /**
+     * Passes the bytes of the socket to `#frames`, and copies only those of a frame that spans chunks.
+     * @param {import('net').Socket} socket @param {Buffer} head @param {(error?: unknown) => void} end
+     */
+    #receive(socket, head, end) {
+      const frames = this.#frames();
+      /** @type {Buffer[]} */
+      const parts = [];
+      let missing = frames.next().value;
+      /** @param {Buffer} chunk */
+      const take = (chunk) => {
+        for (let at = 0; missing !== undefined && (at < chunk.length || missing === 0); ) {
+          const part = chunk.subarray(at, at + missing);
+          parts.push(part);
+          at += part.length;
+          missing -= part.length;
+          if (missing === 0) missing = frames.next(whole(parts.splice(0))).value;
         }
-        const taken = bytes.subarray(0, count);
-        bytes = bytes.subarray(count);
-        return taken;
+        if (missing === undefined) socket.destroy();
       };
+      socket.on('data', take).on('error', end).on('close', () => end(ended));
       this.onopen();
-      for (const message = []; ; ) {
-        const [first, second] = await take(2);
-        const length = second < 126 ? second : Number(`0x${(await take(second === 126 ? 2 : 8)).toString('hex')}`);
-        const payload = await take(length);
-        // A text, or 0: its continuation.
-        if ((first & 0x7f) === (message.length > 0 ? 0 : TEXT) && second < 128) {
-          message.push(payload);
-          if (first >= 0x80) this.onmessage({ data: Buffer.concat(message.splice(0)).toString() });
-        } else if (first === (0x80 | PING)) {
-          this.#write(PONG, payload);
-        } else if (first !== (0x80 | PONG)) {
-          return this.close();
-        }
-      }
+      take(head);
     }
 
-    /** Frames of clients are masked, each with another key. @param {number} opcode @param {Buffer} payload */
+    /** Yields the number of bytes that it needs next. @returns {Generator<number, undefined, Buffer>} */
+    *#frames() {
+      for (let kind = 0, message = []; ; ) {
+        const head = yield 2;
+        const [first, second] = [head[0], head[1]];
+        let length = second;
+        if (second === 126) length = (yield 2).readUInt16BE();
+        if (second === 127) length = Number((yield 8).readBigUInt64BE());
+        if (second > 127) break;
+        const [opcode, payload] = [first & 0x7f, yield length];
+        // The opcode 0 continues a message.
+        if (message.length > 0 ? opcode === 0 : opcode === TEXT || opcode === BINARY) {
+          kind = opcode || kind;
+          message.push(payload);
+          if (first < 0x80) continue;
+          const data = whole(message.splice(0));
+          this.onmessage({ data: kind === TEXT ? data.toString() : data });
+        } else if (first === (0x80 | PING)) {
+          this.#write(PONG, [payload]);
+        } else if (first !== (0x80 | PONG)) {
+          break;
+        }
+      }
+      this.close();
+      return undefined;
+    }
+
+    /** Frames of clients are masked, each with another key. @param {number} opcode @param {string | Uint8Array[]} payload */
     #write(opcode, payload) {
-      const size = payload.length;
-      // Unlike randomBytes, this function has a buffer.
-      const key = randomInt(2 ** 32);
-      const mask = [key >>> 24, key >>> 16, key >>> 8, key & 255];
+      if (!this.#socket?.writable) return;
+      const size = typeof payload === 'string' ? Buffer.byteLength(payload) : lengthOf(payload);
+      const frame = Buffer.allocUnsafe(HEAD_BYTES + size + 3);
+      if (typeof payload === 'string') frame.write(payload, HEAD_BYTES);
+      else joined(payload, frame.subarray(HEAD_BYTES));
+      // The key is the word before the payload. Unlike randomBytes, randomInt has a buffer.
+      const words = new Int32Array(frame.buffer, frame.byteOffset + HEAD_BYTES - 4, 1 + Math.ceil(size / 4));
+      const key = (words[0] = randomInt(2 ** 32) | 0);
+      for (let at = words.length - 1; at > 0; at -= 1) words[at] ^= key;
       const long = size < 65_536 ? [126] : [127, 0, 0, 0, 0, size >> 24, size >> 16];
-      const [length, ...longer] = size < 126 ? [size] : [...long, size >> 8, size];
-      const head = [0x80 | opcode, 0x80 | length, ...longer, ...mask];
-      const frame = Buffer.allocUnsafe(head.length + size);
-      frame.set(head);
-      for (let at = 0; at < size; at += 1) frame[head.length + at] = payload[at] ^ mask[at & 3];
-      if (this.#socket?.writable) this.#socket.write(frame);
+      const head = size < 126 ? [0x80 | opcode, size] : [0x80 | opcode, ...long, size >> 8, size];
+      head[1] |= 0x80;
+      const start = HEAD_BYTES - 4 - head.length;
+      frame.set(head, start);
+      this.#socket.write(frame.subarray(start, HEAD_BYTES + size));
     }
 
     /** @param {string} text */
     send(text) {
-      this.#write(TEXT, Buffer.from(text));
+      this.#write(TEXT, text);
+    }
+
+    /** Sends one binary message. Its parts are copied only once, into the frame. @param {Uint8Array[]} parts */
+    sendParts(parts) {
+      this.#write(BINARY, parts);
     }
 
     close() {
       if (!this.#socket) return this.#request.destroy();
       // 1000: nothing went wrong.
-      this.#write(CLOSE, Buffer.from([3, 232]));
+      this.#write(CLOSE, [Uint8Array.of(3, 232)]);
       return this.#socket.destroySoon();
     }
   };

@@ -1,9 +1,10 @@
 // Reads: queries, their deadlines, and sending them again.
 
+import { serialized } from '../binary.mjs';
 import { QuorateError, TRANSIENT } from '../errors.mjs';
 import { answerAsText } from '../json_text.mjs';
 import { indexOf } from '../positions.mjs';
-import { DELAY_MS_MAX, abortable, sleep, within } from '../time.mjs';
+import { DELAY_MS_MAX, abortable, sleep } from '../time.mjs';
 import { checked } from '../values.mjs';
 
 /** The limit of the reads that the client makes by itself, and repeats. */
@@ -17,6 +18,10 @@ export class Reads {
   /** @type {Map<number, Own.Read>} */
   #reads = new Map();
   #number = 0;
+  /** A node limits requests and other reads separately. @type {Own.Lane} */
+  #requests = { unsent: new Set(), sent: new Set() };
+  /** @type {Own.Lane} */
+  #queries = { unsent: new Set(), sent: new Set() };
 
   /** @param {Own.Channel} channel @param {number} timeout */
   constructor(channel, timeout) {
@@ -39,18 +44,17 @@ export class Reads {
     const number = (this.#number += 1);
     const deadline = timeout > DELAY_MS_MAX ? undefined : Math.ceil(timeout);
     const read = { level, at_least: atLeast && indexOf(atLeast), deadline_ms: deadline, query };
-    const text = checked(JSON.stringify({ r: number, read }));
-    /** @type {Promise<Wire.ReadAnswer['reply']>} */
-    const reading = new Promise((resolve, reject) => {
-      this.#reads.set(number, { text, isRequest: Object(query).request, isLogin: Object(query).reauthenticate, resolve, reject });
-    });
-    this.flush();
-    const reply = await within(timeout, reading).finally(() => {
-      this.#reads.delete(number);
+    const { text, raws } = checked(serialized({ r: number, read }));
+    const { request, reauthenticate: isLogin } = Object(query);
+    const lane = request ? this.#requests : this.#queries;
+    /** @type {Wire.ReadAnswer['reply']} */
+    const { index, answer } = await new Promise((resolve, reject) => {
+      const timer = deadline === undefined ? undefined : setTimeout(() => this.#fail(entry, new QuorateError(506)), timeout);
+      const entry = { number, text, raws, lane, isLogin, timer, resolve, reject };
+      this.#reads.set(number, entry);
+      lane.unsent.add(entry);
       this.flush();
     });
-    if (!reply) throw new QuorateError(506);
-    const { index, answer } = reply;
     if (this.jsonText) answerAsText(answer);
     return { index, content: /** @type {any} */ (typeof answer === 'string' ? answer : Object.values(answer)[0]) };
   }
@@ -74,27 +78,47 @@ export class Reads {
   flush() {
     const link = this.#channel.serving;
     if (!link) return;
-    let [requests, reads] = [0, 0];
-    for (const read of this.#reads.values()) {
-      if ((read.isRequest ? (requests += 1) : (reads += 1)) > link.limits.reads_max || read.isSent) continue;
-      if (read.isRequest && this.#channel.holdsCalls) continue;
-      link.send(read.text);
-      link.isAwaited = read.isSent = true;
+    this.#send(this.#queries, link);
+    if (!this.#channel.holdsCalls) this.#send(this.#requests, link);
+  }
+
+  /** @param {Own.Lane} lane @param {Own.Connection} link */
+  #send({ unsent, sent }, link) {
+    for (const read of unsent) {
+      if (sent.size >= link.limits.reads_max) return;
+      unsent.delete(read);
+      sent.add(read);
+      link.send(read.text, read.raws);
+      link.isAwaited = true;
     }
+  }
+
+  /** @param {Own.Read} read */
+  #remove(read) {
+    clearTimeout(read.timer);
+    this.#reads.delete(read.number);
+    if (!read.lane.sent.delete(read)) read.lane.unsent.delete(read);
+    this.flush();
+  }
+
+  /** @param {Own.Read} read @param {QuorateError} error */
+  #fail(read, error) {
+    this.#remove(read);
+    read.reject(error);
   }
 
   /** A new connection serves the session. */
   rewind() {
-    for (const read of this.#reads.values()) {
-      // Another client may have received it.
-      if (read.isRequest && read.isSent) read.reject(new QuorateError(603));
-      else read.isSent = false;
-    }
+    // Another client may have received these.
+    for (const read of [...this.#requests.sent]) this.#fail(read, new QuorateError(603));
+    const { sent, unsent } = this.#queries;
+    this.#queries.unsent = new Set([...sent, ...unsent]);
+    sent.clear();
   }
 
   /** Fails the changes of credentials that were meant for a session that has ended. @param {QuorateError} error */
   abandon(error) {
-    for (const read of this.#reads.values()) if (read.isLogin) read.reject(error);
+    for (const read of this.#reads.values()) if (read.isLogin) this.#fail(read, error);
   }
 
   /** @param {Wire.ReadAnswer} answer */
@@ -103,21 +127,22 @@ export class Reads {
     const read = this.#reads.get(number);
     if (!read) return;
     const pause = refused?.code === 201 && this.#channel.mayRenew ? REPEAT_MS : refused?.retry_ms;
-    if (pause && !read.isRequest) {
+    if (pause && read.lane === this.#queries) {
       setTimeout(() => {
-        read.isSent = false;
+        if (read.lane.sent.delete(read)) read.lane.unsent = new Set([read, ...read.lane.unsent]);
         this.flush();
       }, pause);
     } else if (refused) {
       const error = new QuorateError(refused.code, refused.text);
-      read.reject(refused.retry_ms === undefined ? error : Object.assign(error, { retry_ms: refused.retry_ms }));
+      this.#fail(read, refused.retry_ms === undefined ? error : Object.assign(error, { retry_ms: refused.retry_ms }));
     } else {
+      this.#remove(read);
       read.resolve(reply);
     }
   }
 
   /** @param {QuorateError} error */
   end(error) {
-    for (const { reject } of this.#reads.values()) reject(error);
+    for (const read of this.#reads.values()) this.#fail(read, error);
   }
 }

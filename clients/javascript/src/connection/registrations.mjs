@@ -1,5 +1,6 @@
 // The selections, listeners, handlers and will of a session, as the commands that give them to its successor.
 
+import { base64Line } from '../binary.mjs';
 import { mayOverlap } from '../topics/selectors.mjs';
 
 /** The scope, listener, handler or will that a command changes. @param {Wire.Command} command */
@@ -15,8 +16,9 @@ export class Registrations {
   #groups = new Map();
 
   /** Notes a command that the cluster has applied. @param {Own.Entry} entry */
-  record({ text, lost }) {
-    const command = JSON.parse(text);
+  record(entry) {
+    const { lost } = entry;
+    const command = JSON.parse(base64Line(entry));
     const [[name, { selector, select }]] = Object.entries(command);
     const group = groupOf(command);
     const registered = { command, group, selector, select, lost };

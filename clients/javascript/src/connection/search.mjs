@@ -91,7 +91,7 @@ export class Search {
     if (this.#url && !this.#channel.link) others.push(this.#url);
     const attempts = [];
     for (const url of others) {
-      const connection = new Connection(url, this.#Socket, () => this.#channel.needsNode, this.#channel.jsonText);
+      const connection = new Connection(url, this.#Socket, () => this.#channel.needsNode);
       const greet = () => this.#channel.greet(connection);
       const attempt = new Promise((resolve, reject) => {
         // The round does not wait for an overdue connection, which may still open during a later round.

@@ -2,7 +2,7 @@
 
 import { WAIT_MS } from '../connection/reads.mjs';
 import { QuorateError } from '../errors.mjs';
-import { indexOf, rank } from '../positions.mjs';
+import { indexOf, order } from '../positions.mjs';
 import { within } from '../time.mjs';
 
 const SESSIONS_PER_COMMAND = 1_000;
@@ -50,7 +50,7 @@ export async function* watchSessions(channel, filter = 'all', { signal } = {}) {
       for (const { position, change, session } of events) {
         // A later page of the list shows the effect already. Identifiers are hexadecimal, and have one length.
         const page = pages.find(({ last }) => !last || session.session <= last);
-        if (rank(indexOf(position)) <= rank(page?.index)) continue;
+        if (order(indexOf(position), page?.index) <= 0) continue;
         const [name] = typeof change === 'string' ? [change] : Object.keys(change);
         const type = /** @type {Api.SessionChange['type']} */ (CHANGES.includes(name) ? name : 'changed');
         yield { type, session: infoOf(session), position, ...(type === 'closed' && { code: Object(change).closed }) };

@@ -1,8 +1,9 @@
 // Calls of the node: passes requests and notifications of missing topics to the program's handlers.
 
+import { serialized } from '../binary.mjs';
 import { QuorateError, Rejection, about, reasonOf } from '../errors.mjs';
 import { typedAsText } from '../json_text.mjs';
-import { VALUE_BYTES_MAX, checked, encode, typeOf, untyped } from '../values.mjs';
+import { VALUE_BYTES_MAX, checked, encode, isOversized, typeOf, untyped } from '../values.mjs';
 
 /**
  * A node ends the session for a reply that it cannot read.
@@ -12,9 +13,6 @@ function replyOf(path, jsonText, value = null, type = typeOf(value)) {
   const encoded = encode(type, value, path, jsonText);
   // Parsing throws for a text that is not JSON.
   if ('json_text' in encoded) JSON.parse(value);
-  if (new Blob(['json' in encoded ? JSON.stringify(value) : value]).size > VALUE_BYTES_MAX) {
-    throw new RangeError(`the handler's reply is over the limit of ${VALUE_BYTES_MAX} bytes`);
-  }
   return encoded;
 }
 
@@ -61,15 +59,17 @@ export class Handlers {
     let line;
     try {
       const answer = request ? await this.#serve(request) : missing && this.#notify(missing);
+      line = serialized({ call, answer: answer ?? 'no_stream' });
+      if (isOversized(Object(answer).value, line)) throw new RangeError(`the handler's reply is over the limit of ${VALUE_BYTES_MAX} bytes`);
       // Escapes can make a string six times as long.
-      line = checked(JSON.stringify({ call, answer: answer ?? 'no_stream' }));
+      checked(line);
     } catch (error) {
       // Other errors can hold secrets, such as the address and password of a database.
       const isDeliberate = error instanceof Rejection;
       if (!isDeliberate) console.error(`quorate: the handler of ${request?.path} has failed:`, error);
-      line = JSON.stringify({ call, answer: { rejected: isDeliberate ? reasonOf(error) : 'the handler has failed' } });
+      line = serialized({ call, answer: { rejected: isDeliberate ? reasonOf(error) : 'the handler has failed' } });
     }
-    link.send(line);
+    link.send(line.text, line.raws);
   }
 
   /** @param {Wire.Request} request */

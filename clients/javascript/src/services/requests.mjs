@@ -8,9 +8,13 @@ import { encode, typeOf, untyped } from '../values.mjs';
 const SENT_TOGETHER = 32;
 
 /** @type {(reads: Own.Reads, ...given: Own.Given<'request'>) => Own.Result<'request'>} */
-export async function sendRequest(reads, path, value, options = {}) {
-  const { type = typeOf(value), timeout = reads.timeout, session, spread } = options;
-  const query = { request: { path, value: encode(type, value ?? null, path, reads.jsonText), session, spread } };
+export function sendRequest(reads, path, value, options = {}) {
+  return sendEncoded(reads, path, encode(options.type ?? typeOf(value), value ?? null, path, reads.jsonText), options);
+}
+
+/** @param {Own.Reads} reads @param {string} path @param {Wire.Typed} value @param {Own.Given<'request'>[2]} options */
+async function sendEncoded(reads, path, value, { timeout = reads.timeout, session, spread } = {}) {
+  const query = { request: { path, value, session, spread } };
   const deadline = performance.now() + timeout;
   const left = () => Math.max(Math.ceil(deadline - performance.now()), 1);
   for (;;) {
@@ -29,7 +33,7 @@ export async function sendRequest(reads, path, value, options = {}) {
 /** @type {(reads: Own.Reads, ...given: Own.Given<'requestAll'>) => Own.Result<'requestAll'>} */
 export async function sendRequests(reads, filter, path, value, options) {
   // A value that does not fit is the caller's mistake, not an error of each recipient.
-  encode(options?.type ?? typeOf(value), value ?? null, path, reads.jsonText);
+  const typed = encode(options?.type ?? typeOf(value), value ?? null, path, reads.jsonText);
   /** @type {{ sessions?: string[] }} */
   const { sessions = [] } = await reads.read({ recipients: { path, filter } });
   /** @type {Awaited<ReturnType<Api.Session['requestAll']>>} */
@@ -37,7 +41,7 @@ export async function sendRequests(reads, filter, path, value, options) {
   const waiting = sessions.entries();
   const work = async () => {
     for (const [at, session] of waiting) {
-      replies[at] = await sendRequest(reads, path, value, { ...options, session }).then(
+      replies[at] = await sendEncoded(reads, path, typed, { ...options, session }).then(
         (value) => ({ session, value }),
         (error) => ({ session, error }),
       );

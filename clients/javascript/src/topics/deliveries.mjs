@@ -1,9 +1,9 @@
 // The event stream: `docs/reference/protocol.md`, §6 to §8.
 
 import { leadingJson } from '../json_text.mjs';
-import { higher, indexOf, lower, rank } from '../positions.mjs';
+import { higher, indexOf, lower, order } from '../positions.mjs';
 import { decode } from '../values.mjs';
-import { applyDelta } from './deltas.mjs';
+import { applyDelta, baseOf, valueTextBytes } from './deltas.mjs';
 import { Groups } from './routes.mjs';
 
 /** From this request number on, `initial` ends changes by others. */
@@ -14,8 +14,8 @@ const BY_OTHERS = 2n ** 62n;
  * @param {Api.Properties} properties @param {Wire.Value} line @param {Position} position
  */
 function isSkippable({ CONFLATION = 'conflate', TIME_SERIES }, { single, last }, position) {
-  const isAlone = single || (last && !Number(position.split('.')[2]));
-  return Boolean(isAlone) && TIME_SERIES !== 'true' && ['conflate', 'always'].includes(CONFLATION);
+  const isAlone = single || (last && !Number(position.slice(indexOf(position).length + 1)));
+  return Boolean(isAlone) && TIME_SERIES !== 'true' && (CONFLATION === 'conflate' || CONFLATION === 'always');
 }
 
 /** Which topics the session is subscribed to, and which events have arrived. */
@@ -114,12 +114,12 @@ export class Deliveries {
     this.#tooSlow.clear();
   }
 
-  /** Turns a delta into a value, in place. False if its base is missing. @param {Wire.Event} line */
-  expand(line) {
+  /** Turns a delta into a value, in place. False if its base is missing. @param {Wire.Event} line @param {boolean} hasRawValues */
+  expand(line, hasRawValues) {
     const topic = line.d && this.topics.get(line.t ?? '');
     // `take` drops repeated events, and those of unknown topics.
-    if (!line.d || !topic || rank(line.p) <= rank(topic.until) || rank(line.p) < rank(this.newest)) return true;
-    const value = topic.base && topic.base.version === line.base && applyDelta(topic.base.bytes, line.d);
+    if (!line.d || !topic || order(line.p, topic.until) <= 0 || order(line.p, this.newest) < 0) return true;
+    const value = topic.base && topic.baseVersion === line.base && applyDelta(topic.base, line.d, topic.introduction, hasRawValues);
     Object.assign(line, value);
     return Boolean(value);
   }
@@ -149,9 +149,9 @@ export class Deliveries {
     if (this.isResetting || this.#restoring || this.#announced.length > 0) return false;
     // Initial values that a lost connection has cut off are sent again.
     for (const change of this.#changes.values()) if (change.isCovered && !change.isDelivered) return false;
-    if (rank(this.#complete) >= rank(this.newest)) return true;
+    if (order(this.#complete, this.newest) >= 0) return true;
     if (!next?.p || next.events || next.reset || next.lagged) return false;
-    return rank(indexOf(next.p)) > rank(this.newest);
+    return order(indexOf(next.p), this.newest) > 0;
   }
 
   /** Without an index the command was refused. @param {number | undefined} request @param {Position} [index] */
@@ -182,7 +182,7 @@ export class Deliveries {
       else this.#delivered(request);
     } else if (line.reset) {
       this.#reset(position, line.reset);
-    } else if (line.unsub || /selected$/.test(line.note?.change ?? '') || rank(position) >= rank(this.newest)) {
+    } else if (line.unsub || line.note?.change?.endsWith('selected') || order(position, this.newest) >= 0) {
       // A node repeats the first two if it cannot know that they have arrived.
       this.#advance(position, line.last || line.progress);
       this.#happened(position, line);
@@ -202,7 +202,8 @@ export class Deliveries {
   }
 
   /** @param {Position} position @param {Wire.Event} line */
-  #happened(position, { sub, unsub, note, lagged, ...line }) {
+  #happened(position, line) {
+    const { sub, unsub, note, lagged } = line;
     if (sub) {
       this.#introduce(sub, position);
     } else if (unsub) {
@@ -221,7 +222,7 @@ export class Deliveries {
     } else if (line.t !== undefined) {
       const topic = this.topics.get(line.t);
       // Of an unknown topic the initial values follow, or it has been removed since.
-      if (topic && rank(position) > rank(topic.until)) this.#value(topic, position, line, false);
+      if (topic && order(position, topic.until) > 0) this.#value(topic, position, line, false);
     }
   }
 
@@ -232,7 +233,7 @@ export class Deliveries {
     /** @type {Own.Topic['introduction']} */
     const introduction = { type: 'subscribed', path, position, topicType, properties };
     /** @type {Own.Topic} */
-    const topic = { path, introduction, handlers: new Set() };
+    const topic = { path, introduction, handlers: new Set(), until: undefined, base: undefined, baseVersion: undefined, newest: undefined };
     this.topics.set(id, topic);
     this.#byPath.add(path, topic);
     this.#tooSlow.delete(id);
@@ -245,20 +246,23 @@ export class Deliveries {
 
   /** @param {Own.Topic} topic @param {Position} position @param {Wire.Value} line @param {boolean} initial */
   #value(topic, position, line, initial) {
-    const { v, bytes, h: headers, transient = false } = line;
+    const { v, h: headers, transient = false } = line;
     const { path, topicType, properties } = topic.introduction;
-    const value = this.#jsonText && topicType === 'json' ? leadingJson(/** @type {Uint8Array} */ (bytes)) : decode(topicType, v);
+    const value = this.#jsonText && topicType === 'json' ? leadingJson(valueTextBytes(line)) : decode(topicType, v);
     const version = indexOf(position);
     /** @type {Own.Topic['newest']} */
     const event = { type: 'value', path, value, version, position, initial, transient, headers };
     topic.until = position;
-    if (!transient) topic.base = bytes && { version, bytes };
+    if (!transient) {
+      topic.base = baseOf(line, topicType);
+      topic.baseVersion = version;
+    }
     const isStored = !transient && properties.DONT_RETAIN_VALUE !== 'true';
     // Outside JSON, null clears the topic, which then has no current value.
     if (isStored) topic.newest = value === null && topicType !== 'json' ? undefined : event;
     this.#emit(event, topic, {
       // A delta is shorter than its value.
-      bytes: Math.max(line.length, bytes?.length ?? 0),
+      bytes: Math.max(line.length, line.bytes?.length ?? 0, v instanceof Uint8Array ? v.length : 0),
       isCurrent: initial,
       storedIn: isStored ? topic : undefined,
       isSkippable: isStored && !initial && isSkippable(properties, line, position),
@@ -273,7 +277,7 @@ export class Deliveries {
     [this.lineage, this.newest, this.#complete, this.#first] = [lineage, position, position, position];
     this.isResetting = this.#hasEvents = true;
     for (const change of this.#changes.values()) {
-      change.isCovered ||= change.index !== undefined && rank(change.index) <= rank(position);
+      change.isCovered ||= change.index !== undefined && order(change.index, position) <= 0;
       change.begun = undefined;
     }
     this.#changes.set(0, { index: position, isQuiet: !isNews });

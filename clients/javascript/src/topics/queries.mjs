@@ -18,7 +18,10 @@ export async function fetchTopics(reads, selector, { values = true, limit = Infi
         limit: limit === Infinity ? undefined : { first: limit - topics.length },
       },
     }, options);
-    for (const row of rows) topics.push({ ...row, value: decode(row.type, row.value) });
+    for (const row of rows) {
+      row.value = decode(row.type, row.value);
+      topics.push(row);
+    }
     if (!more || rows.length === 0 || topics.length >= limit) return topics;
   }
 }

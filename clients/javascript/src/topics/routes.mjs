@@ -2,25 +2,27 @@
 
 import { ancestorsOf } from './selectors.mjs';
 
-/** A map from keys to sets, which keeps no empty set. @template Key, Member */
+/** A map from keys to short lists, which keeps no empty list and never changes one in place. @template Key, Member */
 export class Groups {
-  /** @type {Map<Key, Set<Member>>} */
-  #sets = new Map();
+  /** @type {Map<Key, Member[]>} */
+  #lists = new Map();
 
   /** @param {Key} key */
   get(key) {
-    return [...(this.#sets.get(key) ?? [])];
+    return this.#lists.get(key) ?? [];
   }
 
   /** @param {Key} key @param {Member} member */
   add(key, member) {
-    this.#sets.set(key, (this.#sets.get(key) ?? new Set()).add(member));
+    const members = this.#lists.get(key);
+    if (!members?.includes(member)) this.#lists.set(key, members ? [...members, member] : [member]);
   }
 
   /** @param {Key} key @param {Member} member */
   delete(key, member) {
-    const members = this.#sets.get(key);
-    if (members?.delete(member) && members.size === 0) this.#sets.delete(key);
+    const others = this.get(key).filter((other) => other !== member);
+    if (others.length > 0) this.#lists.set(key, others);
+    else this.#lists.delete(key);
   }
 }
 
@@ -38,10 +40,14 @@ export class Routes {
     for (const { root } of route.members) this.#byRoot.delete(root, route);
   }
 
-  /** The handlers whose selectors match a path, oldest first. @param {string} path */
-  handlersOf(path) {
-    const near = new Set(['', ...ancestorsOf(path), path].flatMap((root) => this.#byRoot.get(root)));
-    const matching = [...near].filter(({ members }) => members.some(({ selects }) => selects(path)));
-    return matching.sort((left, right) => left.number - right.number).map(({ handler }) => handler);
+  /** The routes whose selectors match a path, oldest first. One with several roots may be repeated. @param {string} path */
+  matching(path) {
+    const found = [];
+    for (const root of ['', ...ancestorsOf(path), path]) {
+      for (const route of this.#byRoot.get(root)) {
+        if (route.members.some((member) => member.root === root && member.selects(path))) found.push(route);
+      }
+    }
+    return found.length > 1 ? found.sort((left, right) => left.number - right.number) : found;
   }
 }

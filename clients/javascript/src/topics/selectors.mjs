@@ -11,7 +11,11 @@ const LITERAL_SEGMENT = /^(?:[^\\^$.*+?()[\]{}|]|\\[^a-zA-Z\d])*$/;
 const quoted = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
 
 /** The paths above a path. @param {string} path */
-export const ancestorsOf = (path) => [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index));
+export function ancestorsOf(path) {
+  const ancestors = [];
+  for (let end = path.indexOf('/'); end >= 0; end = path.indexOf('/', end + 1)) ancestors.push(path.slice(0, end));
+  return ancestors;
+}
 
 /** Refuses the wildcards of MQTT and of shells. They make a legal path, which would select nothing. @param {string} selector */
 export function withoutWildcards(selector) {

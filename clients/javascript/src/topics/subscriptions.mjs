@@ -62,7 +62,7 @@ export class Subscriptions {
   /** @param {Wire.Event} line @param {Own.Connection} link */
   #process(line, link) {
     this.#unseen += line.length;
-    if (!this.deliveries.expand(line)) return this.#channel.loseDeltas(link);
+    if (!this.deliveries.expand(line, link.hasRawValues)) return this.#channel.loseDeltas(link);
     this.#settle(line);
     this.deliveries.take(line);
     this.#settle();
@@ -191,7 +191,7 @@ export class Subscriptions {
     if (!topic) {
       this.#notify(event, loops.size > 0);
     } else if (event.type === 'subscribed') {
-      topic.handlers = new Set(this.#routes.handlersOf(event.path));
+      for (const { handler } of this.#routes.matching(event.path)) topic.handlers.add(handler);
     } else {
       for (const handler of topic.handlers) handler(/** @type {Api.TopicEvent} */ (event));
     }
