@@ -14,6 +14,20 @@ URLS = {name: f"http://127.0.0.1:{port}" for name, port in PORTS.items()}
 STEP_S = 10
 
 
+def raw(value: bytes) -> bytes:
+    return b"\xff" + len(value).to_bytes(4) + value
+
+
+def lines_of(message: str | bytes) -> list[Any]:
+    """A raw value becomes `{"raw": HEX}`, so that a test can tell it from base64."""
+    text = message.encode() if isinstance(message, str) else message
+    while b"\xff" in text:
+        before, _, rest = text.partition(b"\xff")
+        end = 4 + int.from_bytes(rest[:4])
+        text = b'%b{"raw":"%b"}%b' % (before, rest[4:end].hex().encode(), rest[end:])
+    return [json.loads(line) for line in text.split(b"\n") if line]
+
+
 class Peer:
     """A node's side of a connection. `lines` leaves out pings and reports of progress."""
 
@@ -21,7 +35,7 @@ class Peer:
         self.name, self.socket = name, socket
         self.lines: asyncio.Queue[Any] = asyncio.Queue()
         self.is_silent = False
-        self.longest_message = 0
+        self.longest_message = self.messages = 0
 
     async def next(self) -> Any:
         return await asyncio.wait_for(self.lines.get(), STEP_S)
@@ -32,17 +46,18 @@ class Peer:
     async def answer(self, number: int, answer: Any) -> None:
         await self.send(r=number, reply={"index": "0.0", "answer": answer})
 
-    async def welcome(self, verdict: Any = "fresh", last: int = 0) -> None:
+    async def welcome(self, verdict: Any = "fresh", last: int = 0, **more: Any) -> None:
         session = {"session": "7", "secret": self.name, "last_request": last, "lineage": "9", "cluster": "1"}
         node = {"node": self.name, "nodes": [{"address": url} for url in URLS.values()]}
         limits = {"in_flight_max": 3, "beat_ms": 500, "reconnect_timeout_ms": 60_000}
-        await self.send(welcome={**session, **node, "limits": limits, "verdict": verdict})
+        await self.send(welcome={**session, **node, "limits": limits, "verdict": verdict, **more})
 
     async def read(self) -> None:
         with suppress(ConnectionClosed):
             async for message in self.socket:
                 self.longest_message = max(self.longest_message, len(message))
-                for line in map(json.loads, filter(None, str(message).split("\n"))):
+                self.messages += 1
+                for line in lines_of(message):
                     if "goodbye" in line:
                         await self.send(close={"code": 0})
                     elif line.get("r") == 0:
@@ -62,7 +77,8 @@ class FakeCase(Case):
                 self.arrivals[name].put_nowait(peer := Peer(name, socket))
                 await peer.read()
 
-            await self.enterAsyncContext(serve(arrive, "127.0.0.1", port, subprotocols=[Subprotocol("quorate.json.1")]))
+            subprotocols = [Subprotocol("quorate.json.1")]
+            await self.enterAsyncContext(serve(arrive, "127.0.0.1", port, subprotocols=subprotocols, max_size=2 << 20))
 
     async def accept(self, name: str) -> Peer:
         return await asyncio.wait_for(self.arrivals[name].get(), STEP_S)

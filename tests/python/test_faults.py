@@ -43,6 +43,34 @@ class Faults(FakeCase):
         await self.peer.send(ok=[4, 1, "3.0"])
         self.assertEqual(await asyncio.gather(*calls.values()), ["1.65535", "2.1", "3.0"])
 
+    async def test_each_change_has_its_own_deadline(self) -> None:
+        async def failure_of(path: str, timeout: float) -> tuple[bool, bool]:
+            began = time.monotonic()
+            with self.assertRaises(quorate.QuorateError) as caught:
+                await self.client.set(path, 1, timeout=timeout)
+            return caught.exception.outcome_unknown, time.monotonic() - began >= timeout
+
+        answered = asyncio.create_task(self.client.set("a", 1, timeout=1))
+        await self.expect((1, "a"))
+        await asyncio.sleep(0.1)
+        failures = asyncio.gather(failure_of("b", 1), failure_of("c", 0.2), failure_of("d", 1), failure_of("e", 1))
+        await self.expect((2, "b"), (3, "c"))
+        await self.peer.send(ok=[1, 1, "1.0"])
+        self.assertEqual(await answered, "1.0")
+        self.assertEqual(await failures, [(True, True)] * 3 + [(False, True)])
+        await self.peer.send(ok=[2, 3, "2.0"])
+
+    async def test_a_loop_over_ready_items_lets_the_connection_be_served(self) -> None:
+        async with self.client.session_requests("a") as requests:
+            call = '{"call":%d,"asked":{"request":{"path":"a","value":{"json":1},"sender":"1"}}}\n'
+            await self.peer.socket.send("".join(call % number for number in range(200)))
+            async for request in requests:
+                time.sleep(0.005)
+                request.respond(2)
+                if not self.peer.lines.empty():
+                    break
+            self.assertGreater(len(requests._inbox.items), 180)
+
     async def test_reads_are_sent_again_but_requests_are_not(self) -> None:
         asking = asyncio.create_task(self.client.request("a", 1))
         fetching = asyncio.create_task(self.client.fetch("a"))

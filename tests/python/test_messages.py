@@ -1,15 +1,24 @@
-"""Plain messages, idempotency keys, deltas and pieces."""
+"""Plain messages, idempotency keys, deltas, pieces and raw values."""
 
 import asyncio
+import base64
+import dataclasses
 import json
+import pickle
 import secrets
 import time
 import tracemalloc
+from collections import deque
+from decimal import Decimal
 from typing import Any
+from unittest.mock import patch
 
 import quorate
 from dev_cluster import next_value
-from fake_node import URLS, FakeCase, Peer
+from fake_node import URLS, FakeCase, Peer, raw
+from quorate._protocol import inbox
+from quorate._protocol.encoding import load
+from quorate._protocol.raw_values import LineSplitter
 from relay import RelayCase
 
 
@@ -150,3 +159,140 @@ class Lines(FakeCase):
                 reading = asyncio.create_task(self.client.history("a", **options))
                 await self.peer.answer((await self.peer.next())["r"], {"history": page})
                 self.assertEqual((await reading).is_complete, is_complete)
+
+
+def base64_of(value: bytes) -> str:
+    return base64.b64encode(value).decode()
+
+
+class RawValues(FakeCase):
+    BYTES = bytes(range(256)) * 4
+
+    async def asyncSetUp(self) -> None:
+        await super().asyncSetUp()
+        connecting = self.enterAsyncContext(quorate.connect(URLS["n1"], decimals=True))
+        self.client, _ = await asyncio.gather(connecting, self.greet("n1", features=4096))
+
+    async def greet(self, name: str, last: int = 0, **welcome: int) -> None:
+        self.peer = await self.accept(name)
+        self.assertTrue((await self.peer.next())["hello"]["features"] & 4096)
+        await self.peer.welcome({"continuous": {}}, last, **welcome)
+
+    async def move(self, name: str, last: int = 0, **welcome: int) -> None:
+        await self.peer.send(close={"code": 505})
+        await self.greet(name, last, **welcome)
+
+    async def subscribe(self, value: bytes, **properties: str) -> quorate.Subscription:
+        subscribing = asyncio.create_task(self.client.subscribe("a").__aenter__())
+        await self.peer.next()
+        await self.peer.send(ok=[1, 1, "2.0"])
+        await self.peer.send(p="2.0", events={})
+        await self.peer.send(p="2.0", initial={"request": 1, "bulk": 1})
+        item = json.dumps({"t": "7", "path": "a", "type": "binary", "properties": properties}).encode()
+        await self.peer.socket.send(b'{"item":%b,"version":"1.0","v":%b}\n{"bulk_end":{}}\n' % (item, raw(value)))
+        events = await subscribing
+        self.assertEqual((await next_value(events)).value, value)
+        return events
+
+    def test_pieces_may_be_cut_anywhere(self) -> None:
+        value = b'\n\xff\0\0\0\1,"v":NaN\n'
+        stream = b'{"a":"\xc3\xa9"}\n\n[%b,%b,"NaN",%b]\n[%b]\n{}\n' % (raw(value), raw(b""), raw(b"\n"), raw(b"\xff"))
+        for first in range(len(stream) + 1):
+            for second in range(first, len(stream) + 1):
+                lines: deque[bytes] = deque()
+                splitter = LineSplitter(lines)
+                for piece in (stream[:first], stream[first:second], stream[second:]):
+                    splitter.add(piece)
+                self.assertEqual(list(map(load, lines)), [{"a": "é"}, [value, b"", "NaN", b"\n"], [b"\xff"], {}])
+
+    async def test_a_length_beyond_the_limit_ends_the_session(self) -> None:
+        await self.peer.socket.send(b'{"v":\xff\xff\xff\xff\xff')
+        await self.client._session.ended
+        with self.fails(103, "longer than"):
+            await self.client.get("a")
+
+    async def test_a_command_keeps_its_bytes_and_goes_as_base64_to_an_older_node(self) -> None:
+        buffer, short, long = bytearray(self.BYTES), self.BYTES[:1023], secrets.token_bytes(900_001)
+        steps = [quorate.Set("a", buffer), quorate.Set("b", short), quorate.Set("é", memoryview(long))]
+        writing = asyncio.create_task(self.client.transact(steps))
+
+        async def values() -> list[Any]:
+            sent = (await self.peer.next())["command"]["transact"]["steps"]
+            return [step["action"]["set"]["value"]["binary"] for step in sent]
+
+        as_raw = [{"raw": self.BYTES.hex()}, base64_of(short), {"raw": long.hex()}]
+        self.assertEqual(await values(), as_raw)
+        buffer[:] = b"changed"
+        await self.move("n2")
+        self.assertEqual(await values(), [base64_of(self.BYTES), base64_of(short), base64_of(long)])
+        await self.move("n1", features=4096)
+        self.assertEqual(await values(), as_raw)
+        await self.peer.send(ok=[1, 1, "2.0"])
+        self.assertEqual(await writing, "2.0")
+
+    async def test_what_no_node_could_read_is_not_sent(self) -> None:
+        with self.fails(308):
+            await self.client.set("a", bytes(1_500_000))
+        for value, type in ((2000, "binary"), ("text", "binary"), ([self.BYTES], "json")):
+            with self.assertRaises(TypeError):
+                await self.client.set("a", value, type=type)  # type: ignore[arg-type]
+        with self.assertRaises(TypeError):
+            await self.client.publish("a", self.BYTES, headers={"k": self.BYTES})  # type: ignore[dict-item]
+
+    async def test_rows_mix_both_forms_with_json(self) -> None:
+        fetching = asyncio.create_task(self.client.fetch("?a/"))
+        number = (await self.peer.next())["r"]
+        values = [(b"binary", raw(self.BYTES)), (b"json", b"[0.10,%b]" % (b"9" * 5000))]
+        values += [(b"binary", b'"AP8="'), (b"binary", raw(b"null"))]
+        rows = b",".join(b'{"path":"a/b","type":"%b","value":%b}' % value for value in values)
+        await self.peer.socket.send(
+            b'{"r":%d,"reply":{"index":"0.0","answer":{"rows":{"rows":[%b]}}}}\n' % (number, rows)
+        )
+        expected = [self.BYTES, [Decimal("0.10"), Decimal("9" * 5000)], b"\0\xff", b"null"]
+        self.assertEqual([topic.value for topic in await fetching], expected)
+
+    async def test_answers_that_are_ready_leave_in_one_message(self) -> None:
+        async with self.client.session_requests("a") as requests:
+            call = b'{"call":%d,"asked":{"request":{"path":"a","value":{"binary":%b},"sender":"1"}}}\n'
+            await self.peer.socket.send(b"".join(call % (number, raw(self.BYTES)) for number in range(10)))
+            before = self.peer.messages
+            with patch.object(inbox, "TURN_S", 60):
+                for _ in range(10):
+                    request = await anext(requests)
+                    request.respond(request.value)
+            answer = {"value": {"binary": {"raw": self.BYTES.hex()}}}
+            for number in range(10):
+                self.assertEqual(await self.peer.next(), {"call": number, "answer": answer})
+            self.assertEqual(self.peer.messages - before, 1)
+
+    async def test_a_base_serves_both_kinds_of_deltas(self) -> None:
+        events = await self.subscribe(b"null" + self.BYTES)
+        delta = b'{"p":"3.0","last":true,"t":"7","d":[[4,1024],"AP8=",%b],"base":"1.0"}\n' % raw(b"\n\xff\n\xff")
+        await self.peer.socket.send(delta)
+        value = self.BYTES + b"\0\xff\n\xff\n\xff"
+        self.assertEqual((await next_value(events)).value, value)
+        await self.move("n2", 1)
+        await self.peer.send(p="4.0", last=True, t="7", d=[[0, 401], base64_of(b"old") + '"'], base="3.0")
+        self.assertEqual((await next_value(events)).value, value[:300] + b"old")
+        await self.peer.send(p="5.0", last=True, t="7", v=base64_of(b"null" + value))
+        self.assertEqual((await next_value(events)).value, b"null" + value)
+        await self.move("n1", 1, features=4096)
+        await self.peer.send(p="6.0", last=True, t="7", d=[[0, 200]], base="5.0")
+        self.assertEqual((await next_value(events)).value, b"null" + value[:196])
+        async with self.client.events() as late:
+            self.assertEqual((await next_value(late)).value, b"null" + value[:196])
+
+    async def test_the_deltas_of_a_time_series_stay_text(self) -> None:
+        events = await self.subscribe(self.BYTES, TIME_SERIES="true")
+        await self.peer.send(p="3.0", last=True, t="7", v=base64_of(self.BYTES[:600]))
+        await self.peer.send(p="4.0", last=True, t="7", d=[[0, 401], '"'], base="3.0")
+        self.assertEqual([(await next_value(events)).value for _ in range(2)], [self.BYTES[:600], self.BYTES[:300]])
+
+    async def test_a_received_event_is_an_ordinary_frozen_record(self) -> None:
+        events = await self.subscribe(self.BYTES)
+        await self.peer.socket.send(b'{"p":"3.0","last":true,"t":"7","v":%b,"h":{"k":"v"}}\n' % raw(b"x"))
+        event = await next_value(events)
+        self.assertIs(type(event), quorate.Event)
+        self.assertEqual(pickle.loads(pickle.dumps(event)), quorate.Event("value", "a", b"x", "3.0", {"k": "v"}))
+        with self.assertRaises(dataclasses.FrozenInstanceError):
+            event.path = "b"  # type: ignore[misc]

@@ -20,7 +20,7 @@ from ._protocol.encoding import Json
 from ._protocol.link import url_of
 from ._resources import Opening, Resource
 
-FEATURES = 8 + 32 + 64 + 512  # Calls, later values, idle heartbeats, and pieces.
+FEATURES = 8 + 32 + 64 + 512 + 4096  # Calls, later values, idle heartbeats, pieces, and raw values.
 TIMEOUT_S = 30
 
 

@@ -1,11 +1,14 @@
 """The records and the exception that programs receive."""
 
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass, field, fields, make_dataclass
 from datetime import datetime
-from typing import Any, Literal
+from typing import Any, Literal, ParamSpec, TypeVar, cast
 
 TopicType = Literal["json", "string", "binary", "int64", "double"]
 ReadLevel = Literal["local", "linearizable", "stale"]
+Fields = ParamSpec("Fields")
+Record = TypeVar("Record")
 
 
 class QuorateError(Exception):
@@ -133,3 +136,22 @@ class SessionEvent:
     kind: Literal["present", "opened", "disconnected", "reconnected", "failed_over", "changed", "closed", "reset"]
     session: SessionInfo
     code: int = 0
+
+
+def _maker(record: Callable[Fields, Record]) -> Callable[Fields, Record]:
+    """A faster constructor of a frozen record, which needs all fields.
+
+    A frozen dataclass sets each field by a call. This one fills a mutable twin, and then changes its class.
+    """
+
+    def freeze(twin: Any) -> None:
+        twin.__class__ = record
+
+    names = [it.name for it in fields(cast(Any, record))]
+    return make_dataclass(record.__name__, names, namespace={"__post_init__": freeze}, slots=True)
+
+
+new_event = _maker(Event)
+new_revision = _maker(Revision)
+new_series_event = _maker(SeriesEvent)
+new_topic = _maker(Topic)

@@ -104,7 +104,7 @@ def constraint_of(
         parts.append(Condition.value("is", if_value))
     if condition is not ...:
         parts.append(condition)
-    return _joined("and", parts)._nodes(type)
+    return _joined("and", parts)._nodes(type) if parts else []
 
 
 def _joined(kind: str, parts: list[Condition]) -> Condition:

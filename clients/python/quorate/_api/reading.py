@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Any
 
 from .._protocol.encoding import Json, decode, milliseconds_of, time_of
-from .._values import History, QuorateError, ReadLevel, Revision, Topic
+from .._values import History, QuorateError, ReadLevel, Topic, new_revision, new_topic
 from .base import Base
 
 NO_DEFAULT: Any = object()
@@ -46,7 +46,7 @@ class Reading(Base):
             page = await reader({"fetch": query})
             for row in page["rows"]:
                 value = decode(row["type"], row.get("value"))
-                found.append(Topic(row["path"], row["type"], value, row.get("version"), row.get("headers", {})))
+                found.append(new_topic(row["path"], row["type"], value, row.get("version"), row.get("headers", {})))
             if not page.get("more") or not page["rows"]:
                 break
             query["from"] = {"path": found[-1].path, "inclusive": False}
@@ -78,8 +78,8 @@ class Reading(Base):
             page = await reader({"history": query})
             is_purged |= "purged_before" in page
             for row in page["values"]:
-                time = time_of(row["wall_time_ms"])
-                found.append(Revision(row["index"], time, decode(page["type"], row["value"]), row.get("headers", {})))
+                time, value = time_of(row["wall_time_ms"]), decode(page["type"], row["value"])
+                found.append(new_revision(row["index"], time, value, row.get("headers", {})))
             if not (start := page.get("next")):
                 break
         if is_purged and (starts_at_oldest or (newest_first and len(found) != limit)):

@@ -3,7 +3,7 @@
 from datetime import datetime
 
 from .._protocol.encoding import Json, decode, milliseconds_of, time_of
-from .._values import SeriesEvent, SeriesPage
+from .._values import SeriesEvent, SeriesPage, new_series_event
 from .base import Reader
 
 Bound = int | datetime
@@ -64,5 +64,5 @@ def _number_of(bound: Bound) -> int:
 
 
 def _event_of(type: str, event: Json) -> SeriesEvent:
-    time = time_of(event["timestamp_ms"])
-    return SeriesEvent(event["sequence"], time, event["author"], decode(type, event["value"]), event.get("original"))
+    time, value = time_of(event["timestamp_ms"]), decode(type, event["value"])
+    return new_series_event(event["sequence"], time, event["author"], value, event.get("original"))

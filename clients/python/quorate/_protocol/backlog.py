@@ -59,7 +59,7 @@ class Backlog:
             self._watching = asyncio.create_task(self._watch())
 
     def remove(self, size: int) -> None:
-        was_full = self.is_full
+        was_full = self.bytes > BACKLOG_BYTES_MAX and self.is_full
         self.bytes -= size
         if was_full and not self.is_full:
             asyncio.get_running_loop().call_soon(self._proceed)

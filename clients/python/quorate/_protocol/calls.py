@@ -25,15 +25,21 @@ class Request:
         self._call = call
 
     def respond(self, value: object, *, type: TopicType | None = None) -> None:
-        self._answer({"value": encode(value, type)})
+        self._send(self._response(value, type))
 
     def reject(self, reason: str) -> None:
         """The sender gets error 605 with this reason."""
-        self._answer({"rejected": str(reason)})
+        self._send(self._rejection(reason))
 
-    def _answer(self, answer: Json) -> None:
+    def _response(self, value: object, type: TopicType | None) -> bytes:
+        return dump({"call": self._call, "answer": {"value": encode(value, type)}})
+
+    def _rejection(self, reason: str) -> bytes:
+        return dump({"call": self._call, "answer": {"rejected": str(reason)}})
+
+    def _send(self, answer: bytes) -> None:
         if self._link:
-            self._link.send(dump({"call": self._call, "answer": answer}))
+            self._link.send(answer)
         self._link = None
 
 

@@ -2,9 +2,10 @@
 
 from dataclasses import dataclass
 
-from .deltas import MissingBaseError, patched, value_text_of
-from .encoding import Json, Position, position_of, text_of
+from .deltas import MissingBaseError, patched, patched_bytes, value_text_of
+from .encoding import Json, Position, decode, load, position_of, text_of
 from .event_queue import KnownTopic, Update
+from .raw_values import RAW_VALUES, quoted_base64
 from .subscriptions import Subscriber, Subscriptions
 
 # The request of an `initial` that ends a reset or a resume, and the first of those that end changes by others.
@@ -34,7 +35,7 @@ class Deliveries:
         self._by_others: int | None = None
         self._topics: dict[str, KnownTopic] = {}  # By ID.
         self._too_slow: set[str] = set()  # Topics that were unsubscribed for slowness, of which only this node knows.
-        self._has_events = self._was_missing = False
+        self._has_events = self._was_missing = self._has_byte_deltas = False
 
     def resume(self) -> Json:
         self._was_missing = bool(self._changes)
@@ -51,6 +52,7 @@ class Deliveries:
         if welcome["lineage"] != self.lineage:
             # Indexes of another lineage may never be reached in this one.
             self.lineage, self._answered, self._reset_at, self.newest = welcome["lineage"], (), (), ()
+        self._has_byte_deltas = bool(welcome.get("features", 0) & RAW_VALUES)
         self._announced.clear()
         self._covered.clear()
         is_reset = "reset" in welcome["verdict"]
@@ -64,7 +66,8 @@ class Deliveries:
         self._changes[request] = Change(subscriber, self._complete)
 
     def answered(self, index: Position, request: int | None = None, is_refused: bool = False) -> None:
-        self._answered = max(self._answered, index)
+        if index > self._answered:
+            self._answered = index
         if request is None or not (change := self._changes.get(request)):
             return
         change.index = index
@@ -83,7 +86,7 @@ class Deliveries:
 
         The `following` line shows the end of a command whose last event is not for this session.
         """
-        if not self._subscriptions.is_unsettled or self._covered or self._announced or self.is_resetting:
+        if self._announced or self._covered or self.is_resetting or not self._subscriptions.is_unsettled:
             return
         if self._complete < self.newest:
             if not following or "p" not in following or following.keys() & {"events", "reset", "lagged"}:
@@ -107,9 +110,11 @@ class Deliveries:
         elif position >= self.newest or "initial" in line or "unsub" in line:
             # This raises before the event counts as received, so that a resume gets it again.
             self._happened(position, line, text)
-            self.newest, self._has_events = max(self.newest, position), True
-            if line.get("last") or "progress" in line or "initial" in line:
-                self._complete = max(self._complete, position)
+            self._has_events = True
+            if position > self.newest:
+                self.newest = position
+            if position > self._complete and (line.get("last") or "progress" in line or "initial" in line):
+                self._complete = position
         self.settle()
 
     def _happened(self, position: Position, line: Json, text: bytes) -> None:
@@ -142,18 +147,29 @@ class Deliveries:
                 self._value(topic, (*position_of(line["version"]), 2**32), line, text)
 
     def _value(self, topic: KnownTopic, position: Position, line: Json, text: bytes) -> None:
-        if "d" not in line:
-            text = value_text_of(text)
-        elif topic.newest and topic.newest.version == line["base"]:
-            text = patched(topic.newest.text, line["d"])
+        if "d" in line:
+            payload, is_binary = self._patched(topic, line)
+        elif is_binary := topic.is_binary and line["v"] is not None:
+            payload = decode("binary", line["v"])
         else:
-            raise MissingBaseError
+            payload = value_text_of(text)
         is_single = bool(line.get("single") or (line.get("last") and not any(position[2:])))
-        update = Update(topic, text_of(position[:2]), text, line.get("h"), "transient" in line, is_single)
+        version = f"{position[0]}.{position[1]}"
+        update = Update(topic, version, payload, is_binary, line.get("h"), "transient" in line, is_single)
         topic.until = position
         if not update.is_transient:
             topic.newest = update
         self._subscriptions.update(update, "item" in line)
+
+    def _patched(self, topic: KnownTopic, line: Json) -> tuple[bytes, bool]:
+        """The payload, and whether it is binary. The base may be from a connection with the other kind of deltas."""
+        if not (base := topic.newest) or base.version != line["base"]:
+            raise MissingBaseError
+        if not base.is_binary:
+            return patched(base.payload, line["d"]), False
+        if self._has_byte_deltas and topic.type == "binary" and not topic.is_series:
+            return patched_bytes(base.payload, line["d"]), True
+        return decode("binary", load(patched(quoted_base64(base.payload), line["d"]))), True
 
     def _reset(self, position: Position, reset: Json) -> None:
         # A session without a position asks for a reset whenever it moves, even if it has never had an event.

@@ -1,5 +1,7 @@
 """Values that arrive as differences: `docs/reference/json-protocol.md`."""
 
+from .encoding import decode
+
 TEXT_DELTAS = 256
 
 
@@ -14,3 +16,8 @@ def value_text_of(line: bytes) -> bytes:
 
 def patched(base: bytes, steps: list[str | list[int]]) -> bytes:
     return b"".join(step.encode() if isinstance(step, str) else base[step[0] : sum(step)] for step in steps)
+
+
+def patched_bytes(base: bytes, steps: list[str | bytes | list[int]]) -> bytes:
+    """With raw values, the delta of a binary topic refers to the bytes of the value instead of its text."""
+    return b"".join(base[step[0] : sum(step)] if isinstance(step, list) else decode("binary", step) for step in steps)

@@ -1,7 +1,7 @@
 """The unread events of one subscription.
 
-Values wait as JSON text. That takes less memory than Python objects, queues can share it, and each loop gets an object
-of its own, which it may change.
+Values wait as JSON text, or as bytes if they are binary. That takes less memory than Python objects, queues can share
+it, and each loop gets a separate object, which it may change.
 """
 
 from collections import deque
@@ -11,9 +11,9 @@ from itertools import islice
 from time import monotonic
 from typing import Any
 
-from .._values import Event, QuorateError
+from .._values import Event, QuorateError, new_event
 from .backlog import Backlog
-from .encoding import Position, decode, load
+from .encoding import TEXT_TYPES, Position, decode, load
 from .inbox import Inbox
 
 EVENT_BYTES = 100  # What an event counts beside its value.
@@ -23,12 +23,24 @@ HAND_OVER_BYTES = 64 << 10
 class KnownTopic:
     """A topic that the session is subscribed to."""
 
-    __slots__ = ("has_ended", "is_conflated", "is_retained", "newest", "path", "queues", "type", "until")
+    __slots__ = (
+        "has_ended",
+        "is_binary",
+        "is_conflated",
+        "is_retained",
+        "is_series",
+        "newest",
+        "path",
+        "queues",
+        "type",
+        "until",
+    )
 
     def __init__(self, path: str, type: str, properties: dict[str, str]) -> None:
         self.path, self.type = path, type
         self.is_retained = properties.get("DONT_RETAIN_VALUE") != "true"
-        is_series = properties.get("TIME_SERIES") == "true"
+        self.is_binary = type not in TEXT_TYPES
+        self.is_series = is_series = properties.get("TIME_SERIES") == "true"
         self.is_conflated = properties.get("CONFLATION", "conflate") in ("conflate", "always") and not is_series
         self.until: Position = ()  # Up to where its values have arrived.
         self.newest: Update | None = None
@@ -47,7 +59,8 @@ class Update:
 
     topic: KnownTopic
     version: str
-    text: bytes
+    payload: bytes  # The value itself if `is_binary`, and otherwise a text that begins with its JSON.
+    is_binary: bool
     headers: dict[str, str] | None
     is_transient: bool
     is_single: bool
@@ -59,7 +72,7 @@ class Update:
     @property
     def clears(self) -> bool:
         """Whether it leaves the topic without a value. Only in JSON is null a value."""
-        return self.topic.type != "json" and self.text.startswith(b"null")
+        return self.topic.type != "json" and not self.is_binary and self.payload.startswith(b"null")
 
     @property
     def is_skippable(self) -> bool:
@@ -101,8 +114,8 @@ class EventQueue(Inbox[Any]):
         if isinstance(content, Event):
             size = EVENT_BYTES + len(content.path)
         else:
-            size = EVENT_BYTES + len(content.text)
-            self.has_skippable |= content.is_skippable
+            size = EVENT_BYTES + len(content.payload)
+            self.has_skippable = self.has_skippable or content.is_skippable
         is_exempt = is_initial or self.owes_initial
         if not is_exempt:
             self._open_bytes += size
@@ -169,7 +182,7 @@ class EventQueue(Inbox[Any]):
     def recount(self, topic: KnownTopic) -> None:
         """The unread value of a topic that has ended is no current value, so the backlog has to bound it."""
         if (entry := self._survivors.pop(topic, None)) and isinstance(entry.content, Update):
-            entry.size = EVENT_BYTES + len(entry.content.text)
+            entry.size = EVENT_BYTES + len(entry.content.payload)
             self._count(entry.size)
 
     def has_item(self) -> bool:
@@ -185,15 +198,12 @@ class EventQueue(Inbox[Any]):
 
     def pop_several(self) -> list[Any]:
         """Unless it is the only one, no entry is from an unfinished batch, so that `put_back` can restore them."""
-        popped, size = [self.pop()], 0
-        while len(self.items) > self._open_count:
-            last = popped[-1] if isinstance(popped[-1], list) else [popped[-1]]
-            size += sum(
-                len(it.content.text) + EVENT_BYTES if isinstance(it.content, Update) else it.size for it in last
-            )
-            if size >= HAND_OVER_BYTES:
-                break
-            popped.append(self.pop())
+        popped: list[Any] = []
+        size = 0
+        while not popped or (len(self.items) > self._open_count and size < HAND_OVER_BYTES):
+            popped.append(last := self.pop())
+            for entry in last if isinstance(last, list) else (last,):
+                size += EVENT_BYTES + len(it.payload) if isinstance(it := entry.content, Update) else entry.size
         return popped
 
     def put_back(self, entries: Sequence[Entry]) -> None:
@@ -207,10 +217,9 @@ class EventQueue(Inbox[Any]):
     def _event_of(self, entry: Entry) -> Event:
         if isinstance(it := entry.content, Event):
             return it
-        value = decode(it.topic.type, load(it.text, self._decimals))
-        return Event(
-            "value", it.topic.path, value, it.version, dict(it.headers or ()), entry.is_initial, it.is_transient
-        )
+        value = it.payload if it.is_binary else decode(it.topic.type, load(it.payload, self._decimals))
+        headers = dict(it.headers) if it.headers else {}
+        return new_event("value", it.topic.path, value, it.version, headers, entry.is_initial, it.is_transient, "", 0)
 
     def _pop_entry(self) -> Entry:
         entry: Entry = self.items.popleft()

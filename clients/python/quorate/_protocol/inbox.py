@@ -3,11 +3,13 @@
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from time import monotonic
 from typing import Any, TypeVar
 
 from .._values import QuorateError
 
 Item = TypeVar("Item")
+TURN_S = 0.002  # How long a loop over items that are ready may keep the event loop.
 
 
 class Inbox(AsyncIterator[Item]):
@@ -18,6 +20,7 @@ class Inbox(AsyncIterator[Item]):
         self.has_ended = False
         self.error: QuorateError | None = None
         self._changed = asyncio.Event()
+        self._turn_ends_at = 0.0
 
     def put(self, item: Item) -> None:
         self.items.append(item)
@@ -29,9 +32,12 @@ class Inbox(AsyncIterator[Item]):
         self._changed.set()
 
     async def __anext__(self) -> Item:
-        # A loop that awaits nothing else must not keep the connection from being served.
-        await asyncio.sleep(0)
-        await self.wait()
+        if not self.has_item() or monotonic() >= self._turn_ends_at:
+            if self.has_item() or self.has_ended:
+                # A loop that awaits nothing else must not keep the connection from being served.
+                await asyncio.sleep(0)
+            await self.wait()
+            self._turn_ends_at = monotonic() + TURN_S
         item: Item = self.unpack(self.pop())
         return item
 

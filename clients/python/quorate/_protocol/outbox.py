@@ -4,7 +4,9 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from itertools import dropwhile
+from time import monotonic
 
+from .deadlines import Deadlines
 from .encoding import Json, dump
 from .link import Link
 
@@ -32,6 +34,7 @@ class Outbox:
         # The reserved places of changes of sessions that wait for an earlier change.
         self._yielding: set[asyncio.Future[Json]] = set()
         self._pause: asyncio.TimerHandle | None = None
+        self._deadlines = Deadlines()
 
     def submit(self, command: Json) -> asyncio.Future[Json]:
         answer: asyncio.Future[Json] = asyncio.Future()
@@ -62,22 +65,32 @@ class Outbox:
         for place in overtaken:
             self._waiting.move_to_end(place)
         self._unsent.add(answer)
+        remaining = timeout
         try:
-            async with asyncio.timeout(timeout):
-                self._waiting[answer] = dump(await command() if callable(command) else command)
+            if callable(command):
+                began = monotonic()
+                async with asyncio.timeout(timeout):
+                    command = await command()
+                remaining = None if timeout is None else timeout - (monotonic() - began)
                 self._yielding.discard(answer)
-                self._flush()
-                return await answer
+            self._waiting[answer] = dump(command)
+            if remaining is not None:
+                self._deadlines.add(answer, remaining)
+            self._flush()
+            return await answer
         except TimeoutError:
             is_sent = answer not in self._unsent
             text = f"no answer within {timeout} s; the change {'may be applied' if is_sent else 'was not sent'} (506)"
             return {"refused": {"code": 506, "text": text, "outcome_unknown": is_sent}}
         finally:
             answer.cancel()
-            self._yielding.discard(answer)
-            self._unsent.discard(answer)
-            self._waiting.pop(answer, None)
-            self._flush()
+            if remaining is not None:
+                self._deadlines.remove(answer, remaining)
+            if answer in self._unsent or answer in self._waiting:
+                self._yielding.discard(answer)
+                self._unsent.discard(answer)
+                self._waiting.pop(answer, None)
+                self._flush()
 
     def restart(self, refusal: Json) -> None:
         """Prepares for a new session. Only the commands whose outcome is unknown fail."""
@@ -114,7 +127,8 @@ class Outbox:
         self.first += 1
         if self.link and self.first % ACKED_STEP == 0:
             self.link.send(dump({"acked_below": self.first}))
-        self._flush()
+        if self._waiting or self._cursor < self.first + len(self._sent):
+            self._flush()
 
     def throttle(self, first: int, seconds: float) -> None:
         self._cursor = min(self._cursor, first)
@@ -132,7 +146,7 @@ class Outbox:
             if self._cursor in self._sent:
                 self.link.send(b'{"n":%d,"command":%b}' % (self._cursor, self._sent[self._cursor][1]))
                 self._cursor += 1
-            elif not next(iter(self._waiting.values()), None):
+            elif not self._waiting or not next(iter(self._waiting.values())):
                 return
             elif not (entry := self._waiting.popitem(last=False))[0].done():
                 self._sent[self._cursor] = entry

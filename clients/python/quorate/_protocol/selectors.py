@@ -62,8 +62,9 @@ def _member(text: str) -> Member:
         names = path.split("/")
         if len(names) < len(segments) or not (has_itself if len(names) == len(segments) else has_below):
             return False
-        pairs = zip(patterns, names[len(lead) :], strict=False)
-        return names[: len(lead)] == lead and all(pattern(name) for pattern, name in pairs)
+        if names[: len(lead)] != lead:
+            return False
+        return not patterns or all(pattern(name) for pattern, name in zip(patterns, names[len(lead) :], strict=False))
 
     return Member("/".join(lead), matches)
 

@@ -22,6 +22,7 @@ from .encoding import Json, dump, error_of, load, position_of, text_of
 from .inbox import Inbox
 from .link import ATTEMPT_S, Link
 from .outbox import Outbox
+from .raw_values import RAW_VALUES
 from .restoration import STALE_ROLES, Restoration
 from .search import TRANSIENT, Search
 from .subscriptions import Subscriber, Subscriptions
@@ -293,6 +294,7 @@ class Session:
                 self.id = str(welcome["session"])
                 self.confirmed_at = greeted_at
                 self._wants_deltas = True
+                link.has_raw_values = bool(welcome.get("features", 0) & RAW_VALUES)
                 self._deliveries.welcome(welcome)
                 self.outbox.attach(link, welcome["limits"]["in_flight_max"])
                 self._is_connected.set()
@@ -343,18 +345,18 @@ class Session:
             link.send(dump({"r": 0, "read": {"level": "stale", "query": "ping"}}))
 
     def _take(self, link: Link, text: bytes) -> None:
-        match line := load(text, self.decimals):
-            case {"p": _} | {"item": _} | {"bulk_end": _}:
-                if link.held or self.backlog.is_full:
-                    link.held.append(text)
-                else:
-                    self._take_event(line, text)
+        line = load(text, self.decimals)
+        if "p" in line or "item" in line or "bulk_end" in line:
+            if link.held or self.backlog.is_full:
+                return link.held.append(text)
+            return self._take_event(line, text)
+        match line:
             case {"ok": [first, count, index]}:
                 entry, place = position_of(index)
                 for step in range(count):
                     position = divmod((entry << 16) + place + step, 1 << 16)
                     self._deliveries.answered(position, first + step)
-                    self.outbox.answer(first + step, {"index": text_of(position)})
+                    self.outbox.answer(first + step, {"index": f"{position[0]}.{position[1]}"})
             case {"n": number, "index": index}:
                 self._deliveries.answered(position_of(index), number, "refused" in line)
                 self.outbox.answer(number, line)

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable
 
-from .._values import Event, QuorateError
+from .._values import Event, QuorateError, new_event
 from .backlog import Backlog
 from .event_queue import EventQueue, KnownTopic, Update
 from .selectors import Member, ancestors_of
@@ -95,14 +95,16 @@ class Subscriptions:
     def add_topic(self, topic: KnownTopic, is_initial: bool) -> None:
         path = topic.path
         self._topics[path] = topic
-        matching = {
-            subscriber: None
-            for prefix in (path, *ancestors_of(path), "")
-            for subscriber, members in self._by_prefix.get(prefix, {}).items()
-            if any(member.matches(path) if member.matches else prefix == path for member in members)
-        }
+        matching: dict[Subscriber, None] = {}
+        for prefix in (path, *ancestors_of(path), ""):
+            if subscribers := self._by_prefix.get(prefix):
+                for subscriber, members in subscribers.items():
+                    for _, matches in members:
+                        if matches(path) if matches else prefix == path:
+                            matching[subscriber] = None
+                            break
         topic.queues = tuple(matching)
-        self._send(topic.queues, Event("subscribed", path), is_initial)
+        self._send(topic.queues, new_event("subscribed", path, None, "", {}, False, False, "", 0), is_initial)
 
     def update(self, update: Update, is_initial: bool) -> None:
         self._send(update.topic.queues, update, is_initial)

@@ -5,9 +5,10 @@ import atexit
 import logging
 import os
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextvars import Context
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import Context, copy_context
 from typing import Any, TypeVar
 
 from .._api.queues import Queues
@@ -42,6 +43,8 @@ class Runner:
         self._loop = asyncio.new_event_loop()
         self._loop.set_default_executor(DaemonThreads())
         self._tasks: set[asyncio.Task[None]] = set()
+        self._posted: deque[tuple[Context, Callable[[], object]]] = deque()
+        self._is_woken = False
         # What is open, with the client that it belongs to. Only the background thread uses it.
         self._open: dict[Resource, Resource] = {}
         self._thread = threading.Thread(target=self._serve, name="quorate", daemon=True)
@@ -58,23 +61,40 @@ class Runner:
         if self.is_inherited:
             raise QuorateError("this client was connected before the process forked: connect again in each process")
 
+    def post(self, call: Callable[[], object]) -> None:
+        """Makes a call on the background thread, after those posted before. Calls that are ready share a wake-up."""
+        self.check()
+        self._posted.append((copy_context(), call))
+        if not self._is_woken:
+            try:
+                self._is_woken = True
+                self._loop.call_soon_threadsafe(self._call_posted)
+            except BaseException:
+                # Ctrl-C may have prevented the wake-up, on which other threads rely.
+                self._loop.call_soon_threadsafe(self._call_posted)
+                raise
+
     def run(self, work: Callable[[], Awaitable[Result]], undo: Callable[[Result], object] | None = None) -> Result:
         """Waits for `work` on the background thread. Ctrl-C cancels it; `undo` gets a result that came anyway."""
         self.check()
         if threading.current_thread() is self._thread:
             raise QuorateError("an async token callback cannot use a blocking client: pass a plain function")
-        outcome: Future[Result] = Future()
+        results: list[Result] = []
+        errors: list[BaseException] = []
         started: list[asyncio.Task[None]] = []
+        running = threading.Lock()  # The cheapest way for one thread to wait for another.
+        running.acquire()
 
         async def perform() -> None:
             try:
-                outcome.set_result(await work())
+                results.append(await work())
             except BaseException as error:
-                outcome.set_exception(error)
+                errors.append(error)
+            running.release()
 
         def discard(_: object) -> None:
-            if undo and outcome.done() and not outcome.exception():
-                undo(outcome.result())
+            if undo and results:
+                undo(results[0])
 
         def abandon() -> None:
             for task in started:
@@ -82,13 +102,15 @@ class Runner:
                 task.add_done_callback(discard)
 
         try:
-            self._loop.call_soon_threadsafe(lambda: started.append(self._start(perform())))
-            while not wait([outcome], WAIT_STEP_S).done:
+            self.post(lambda: started.append(self._start(perform())))
+            while not running.acquire(timeout=WAIT_STEP_S):
                 pass
         except BaseException:
-            self._loop.call_soon_threadsafe(abandon)
+            self.post(abandon)
             raise
-        return outcome.result()
+        if errors:
+            raise errors.pop()
+        return results[0]
 
     def open(self, work: Callable[[], Awaitable[Opened]], owner: Resource | None) -> Opened:
         """Like `run`, for what has to be closed: at the latest with `owner`, or when the program exits."""
@@ -107,6 +129,12 @@ class Runner:
         """Closes a resource and what belongs to it, or everything. A forked process leaves them to its parent."""
         if not self.is_inherited:
             self.run(lambda: self._close(resource))
+
+    def _call_posted(self) -> None:
+        self._is_woken = False
+        for _ in range(len(self._posted)):
+            context, call = self._posted.popleft()
+            context.run(call)
 
     def _serve(self) -> None:
         """These two exceptions stop an event loop. Without the loop, every later call would wait for ever."""

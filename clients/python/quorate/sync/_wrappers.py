@@ -156,17 +156,11 @@ class Request(Wrapper[calls.Request]):
         self.path, self.value, self.sender, self.properties = inner.path, inner.value, inner.sender, inner.properties
 
     def respond(self, value: object, *, type: TopicType | None = None) -> None:
-        self._answer(lambda: self._inner.respond(value, type=type))
+        self._runner.post(functools.partial(self._inner._send, self._inner._response(value, type)))
 
     def reject(self, reason: str) -> None:
         """The sender gets error 605 with this reason."""
-        self._answer(lambda: self._inner.reject(reason))
-
-    def _answer(self, send: Callable[[], None]) -> None:
-        async def answer() -> None:
-            send()
-
-        self._runner.run(answer)
+        self._runner.post(functools.partial(self._inner._send, self._inner._rejection(reason)))
 
 
 class LoginRequest(Wrapper[authentication.LoginRequest]):
