@@ -21,6 +21,31 @@ export const WELCOME = {
   verdict: 'fresh',
 };
 
+/** The bytes of a binary message with these lines, in which each `Uint8Array` is a raw value. */
+export function rawLines(...lines) {
+  const raws = [];
+  const text = lines.map((line) => `${JSON.stringify(line, (_, part) => (part instanceof Uint8Array ? raws.push(part) && '<raw>' : part))}\n`).join('');
+  return Buffer.concat(text.split('"<raw>"').flatMap((piece, at) => {
+    if (at === raws.length) return [Buffer.from(piece)];
+    const head = Buffer.alloc(5, 0xff);
+    head.writeUInt32BE(raws[at].length, 1);
+    return [Buffer.from(piece), head, raws[at]];
+  }));
+}
+
+/** The lines of a client's message, with a `Uint8Array` for each raw value. */
+export function linesOf(message) {
+  const raws = [];
+  let [text, rest] = ['', message];
+  for (let start; (start = rest.indexOf(0xff)) >= 0; ) {
+    const end = start + 5 + rest.readUInt32BE(start + 1);
+    text += `${rest.subarray(0, start)}"<raw>"`;
+    raws.push(new Uint8Array(rest.subarray(start + 5, end)));
+    rest = rest.subarray(end);
+  }
+  return `${text}${rest}`.split('\n').filter(Boolean).map((line) => JSON.parse(line, (_, part) => (part === '<raw>' ? raws.shift() : part)));
+}
+
 /** Values that arrive one by one. */
 export class Arrivals {
   #values = [];
@@ -130,10 +155,9 @@ class FakeConnection {
   #frame(first, payload) {
     if (first === 0x8a) this.pongs.push(payload.toString());
     if (first === 0x88) this.socket.end();
-    if (first !== 0x81) return;
+    if (first !== 0x81 && first !== 0x82) return;
     if (payload.toString() === '\n') this.keepalives.push(true);
-    for (const text of payload.toString().split('\n').filter(Boolean)) {
-      const line = JSON.parse(text);
+    for (const line of linesOf(payload)) {
       if (line.seen) this.seen.push(line.seen);
       else if (line.r !== 0) this.lines.push(line);
       else if (line.read.query === 'session_info') this.send({ r: 0, reply: { index: '0.0', answer: { session: {} } } });
