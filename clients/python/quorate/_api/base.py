@@ -14,6 +14,7 @@ from .._protocol.session import Session
 from .._values import QuorateError, ReadLevel
 from .control_order import ControlOrder
 
+READ_LEVELS = get_args(ReadLevel)
 Reader = Callable[[Json], Awaitable[Any]]
 
 
@@ -35,8 +36,8 @@ class Base:
         return await self._session.command(command, self._write_timeout if timeout is None else timeout)
 
     def _reader(self, level: ReadLevel, at_least: str | None, timeout: float | None) -> Reader:
-        if level not in get_args(ReadLevel):
-            raise ValueError(f"read is {level!r}, but must be one of {', '.join(get_args(ReadLevel))}")
+        if level not in READ_LEVELS:
+            raise ValueError(f"read is {level!r}, but must be one of {', '.join(READ_LEVELS)}")
         return lambda query: self._session.read(query, self._timeout if timeout is None else timeout, level, at_least)
 
 

@@ -44,7 +44,10 @@ def _decoder(decimals: bool, is_patient: bool, raw_values: list[bytes] | None = 
 
 
 def _encoder(default: Callable[[object], str] | None = None) -> json.JSONEncoder:
-    return json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default)
+    """`plain` has copied the values, so they have no cycles."""
+    return json.JSONEncoder(
+        ensure_ascii=False, check_circular=False, allow_nan=False, separators=(",", ":"), default=default
+    )
 
 
 DECODERS = {decimals: _decoder(decimals, False) for decimals in (False, True)}

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from ssl import SSLContext
 from time import monotonic
 from typing import cast
@@ -45,6 +46,7 @@ class Link(asyncio.Protocol):
         self.received: deque[bytes] = deque()
         self.held: deque[bytes] = deque()  # Events that wait for room in the backlog. A resume gets them again.
         self.silence = self.pinged = 0  # Ticks since the last message: now, and at the ping.
+        self.heard_at = 0.0  # The monotonic time at which `silence` was reset.
         self.idle_ms = 0  # The longer interval that the last heartbeat has announced.
         self.ping_sent_at: float | None = None  # The wall time of the read `ping` that is still unanswered.
         self.has_raw_values = False
@@ -54,6 +56,7 @@ class Link(asyncio.Protocol):
         )
         self._splitter = LineSplitter(self.received)
         self._news: asyncio.Future[None] | None = None
+        self._take: Callable[[], None] | None = None
         self._failure: Exception | None = None
         self._is_reading = self._is_writable = True
         self._unread_bytes = 0
@@ -102,10 +105,13 @@ class Link(asyncio.Protocol):
     def abort(self) -> None:
         self._transport.abort()
 
-    async def receive(self, timeout: float) -> bool:
-        """Whether `received` has lines in time. Cancelling it loses none."""
+    async def receive(self, timeout: float, take: Callable[[], None] | None = None) -> bool:
+        """Whether `received` has lines in time. Cancelling it loses none.
+
+        With `take`, the arrival of lines calls it and does not end the wait, which saves a turn of the event loop.
+        """
         if not (self.received or self._failure):
-            self._news = self._loop.create_future()
+            self._news, self._take = self._loop.create_future(), take
             timer = self._loop.call_later(timeout, self._wake)
             try:
                 if not self._is_reading:
@@ -152,10 +158,10 @@ class Link(asyncio.Protocol):
         except ValueError as error:
             return self._fail(error)
         self._write_frames()
+        if self.received or is_opening:
+            self._pass_on()
         if self._socket.close_expected():
             self._fail(None)
-        elif self.received or is_opening:
-            self._wake()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._fail(None)
@@ -173,6 +179,15 @@ class Link(asyncio.Protocol):
             self._failure = error or self._socket.handshake_exc or self._socket.close_exc
             self.abort()
             self._wake()
+
+    def _pass_on(self) -> None:
+        if not (self._take and self._news) or self._news.done():
+            return self._wake()
+        try:
+            self._take()
+        except Exception as error:
+            if not self._news.done():
+                self._news.set_exception(error)
 
     def _wake(self) -> None:
         if self._news and not self._news.done():

@@ -6,6 +6,7 @@ import logging
 import math
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import nullcontext, suppress
+from functools import partial
 from ssl import SSLContext
 from time import monotonic, time
 from typing import Any
@@ -307,21 +308,19 @@ class Session:
     async def _serve(self, link: Link) -> None:
         beat = self.search.welcome["limits"]["beat_ms"] / 1000 / TICK_S
         confirm_at = time() + CONFIRMATION_S_MIN
+        link.heard_at = monotonic()
         try:
             self._proceed()
             while link is self.outbox.link:
                 link.silence += 1
-                late = (link.idle_ms / 1000 / TICK_S or beat) + beat / 4
-                has_lines = await link.receive(TICK_S)
+                # The first tick of silence is counted from the last message.
+                tick = min(link.heard_at + TICK_S - monotonic(), TICK_S) if link.silence == 1 else TICK_S
+                has_lines = await link.receive(tick, partial(self._hear, link))
                 if link is not self.outbox.link:
                     return  # Its last lines must not end the search for another connection.
+                late = (link.idle_ms / 1000 / TICK_S or beat) + beat / 4
                 if link.notice_progress() or has_lines:
-                    if link.pinged:
-                        self._patience = min(PATIENCE_TICKS_MIN * (link.silence - link.pinged), PATIENCE_TICKS_MAX)
-                    link.silence = link.pinged = 0
-                    self.search.is_needed.clear()
-                    while link.received and link is self.outbox.link:
-                        self._take(link, link.received.popleft())
+                    self._hear(link)
                 elif link.pinged and link.silence >= max(1.25 * beat, link.pinged) + 3 * self._patience:
                     self._lost({"code": 506})
                 elif not link.pinged and link.silence >= (2 if self._reads or self.outbox.unanswered() else late):
@@ -337,7 +336,23 @@ class Session:
                     confirm_at = time() + max(self.reconnect_timeout / CONFIRMATIONS, CONFIRMATION_S_MIN)
                     self._ping(link)
         except ConnectionClosed as closed:
-            self._lost({"code": closed.rcvd.code - 4000 if closed.rcvd and closed.rcvd.code > 4000 else 506})
+            if link is self.outbox.link:
+                self._lost({"code": closed.rcvd.code - 4000 if closed.rcvd and closed.rcvd.code > 4000 else 506})
+
+    def _hear(self, link: Link) -> None:
+        """Takes the lines that have arrived, if any. The node has shown that it is alive."""
+        if link is not self.outbox.link:
+            return
+        link.notice_progress()
+        if link.pinged:
+            self._patience = min(PATIENCE_TICKS_MIN * (link.silence - link.pinged), PATIENCE_TICKS_MAX)
+        link.silence = link.pinged = 0
+        link.heard_at = monotonic()
+        self.search.is_needed.clear()
+        while link.received and link is self.outbox.link:
+            self._take(link, link.received.popleft())
+        if monotonic() >= self._leave_at:
+            self.search.is_needed.set()
 
     def _ping(self, link: Link) -> None:
         if link.ping_sent_at is None:

@@ -116,7 +116,7 @@ class Client(Resource[Async]):
     def work(
         self, queue: str, handler: Callable[[Job], object], *, concurrency: int = 1, stop: threading.Event | None = None
     ) -> None:
-        """Like `quorate.Client.work`. Each call of the handler runs on a separate thread."""
+        """Like `quorate.Client.work`. Each running job has a separate thread."""
         self._runner.run(lambda: work(self._runner, self._inner, queue, handler, concurrency, stop))
 
     def lock(self, name: str, *, scope: LockScope = "session", timeout: float | None = None) -> Lock:

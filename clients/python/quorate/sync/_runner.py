@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import Context, copy_context
+from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
 from .._api.queues import Queues
@@ -18,10 +19,16 @@ from .._values import QuorateError
 Result = TypeVar("Result")
 Opened = TypeVar("Opened", bound=Resource | None)
 WAIT_STEP_S = 0.2  # A wait without a time limit does not notice Ctrl-C on every system.
+IDLE_S = 1  # A thread waits for this long for another call, because starting one costs more than a short job.
 
 
 class DaemonThreads(ThreadPoolExecutor):
-    """For DNS look-ups and token callbacks. A standard pool refuses work once the main thread has returned."""
+    """For DNS look-ups, token callbacks and jobs. A standard pool refuses work once the main thread has returned."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._calls: SimpleQueue[Callable[[], None]] = SimpleQueue()
+        self._idle = threading.Semaphore(0)  # The waiting threads for which no call is in the queue.
 
     def submit(self, work: Callable[..., Result], /, *args: Any, **kwargs: Any) -> Future[Result]:
         outcome: Future[Result] = Future()
@@ -33,8 +40,19 @@ class DaemonThreads(ThreadPoolExecutor):
             except BaseException as error:
                 outcome.set_exception(error)
 
-        threading.Thread(target=perform, name="quorate-call", daemon=True).start()
+        if not self._idle.acquire(blocking=False):
+            threading.Thread(target=self._serve, name="quorate-call", daemon=True).start()
+        self._calls.put(perform)
         return outcome
+
+    def _serve(self) -> None:
+        while True:
+            try:
+                self._calls.get(timeout=IDLE_S)()
+                self._idle.release()
+            except Empty:
+                if self._idle.acquire(blocking=False):
+                    return
 
 
 class Runner:
