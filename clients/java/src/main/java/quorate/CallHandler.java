@@ -96,6 +96,6 @@ final class CallHandler implements Registration {
             answer.accept(Map.of("rejected", "the handler is busy"));
             return;
         }
-        CompletableFuture.runAsync(call, channel.threads::onWorker).whenComplete((done, error) -> running.release());
+        CompletableFuture.runAsync(call, channel.threads.handlers).whenComplete((done, error) -> running.release());
     }
 }

@@ -89,7 +89,7 @@ final class EventSource {
             case INITIAL_VALUE, VALUE, MESSAGE ->
                 new Event.Update(
                         topic.path,
-                        Value.received(mapper, topic.type, event.text()),
+                        Value.received(mapper, topic.type, event.content()),
                         Version.of(event.position()),
                         event.headers(),
                         event.kind() == Delivery.Kind.INITIAL_VALUE,

@@ -50,10 +50,7 @@ public final class Job {
 
     /** Returns the published value. */
     public Value value() {
-        return Value.received(
-                Settings.of(channel).mapper(),
-                fields.path("type").asText(),
-                fields.path("value").asText("null"));
+        return Value.received(Settings.of(channel).mapper(), fields.path("type").asText(), fields.path("value"));
     }
 
     /** Returns whether the job reports the removal of its topic. */
@@ -131,7 +128,7 @@ public final class Job {
         var answered =
                 channel.write(Json.variant("take_jobs", "queue", queue, "settle", List.of(report)), channel.timeout);
         // An invalid report would make the node refuse the worker's whole command.
-        if (!result.equals("extend") && (delayMs == null || delayMs >= 0 && delayMs <= DELAY_MS_MAX)) {
+        if (!result.equals("extend") && (delayMs == null || (delayMs >= 0 && delayMs <= DELAY_MS_MAX))) {
             ownReport.compareAndSet(null, report);
             answered.thenRun(() -> isSettled = true);
         }

@@ -99,7 +99,6 @@ record SeriesReader(Channel channel, String path, Options options) {
                 sequence,
                 Instant.ofEpochMilli(event.path("timestamp_ms").asLong()),
                 event.path("author").asText(),
-                Value.received(
-                        Settings.of(channel).mapper(), type, event.path("value").asText("null")));
+                Value.received(Settings.of(channel).mapper(), type, event.path("value")));
     }
 }

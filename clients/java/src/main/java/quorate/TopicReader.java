@@ -46,9 +46,7 @@ record TopicReader(Channel channel) {
         return options.read(channel, query).thenCompose(page -> {
             for (JsonNode row : page.path("rows")) {
                 var value = Value.received(
-                        Settings.of(channel).mapper(),
-                        row.path("type").asText(),
-                        row.path("value").asText("null"));
+                        Settings.of(channel).mapper(), row.path("type").asText(), row.path("value"));
                 found.add(new Topic(
                         row.path("path").asText(),
                         value,
@@ -83,9 +81,7 @@ record TopicReader(Channel channel) {
         return options.read(channel, query).thenCompose(page -> {
             for (JsonNode row : page.path("values")) {
                 var value = Value.received(
-                        Settings.of(channel).mapper(),
-                        page.path("type").asText(),
-                        row.path("value").asText("null"));
+                        Settings.of(channel).mapper(), page.path("type").asText(), row.path("value"));
                 found.add(new History.Revision(
                         Version.of(row.path("index")),
                         Instant.ofEpochMilli(row.path("wall_time_ms").asLong()),

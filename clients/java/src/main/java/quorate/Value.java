@@ -13,6 +13,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.SerializationFeature;
 import com.fasterxml.jackson.databind.json.JsonMapper;
+import com.fasterxml.jackson.databind.node.BinaryNode;
 import com.fasterxml.jackson.databind.util.RawValue;
 import com.fasterxml.jackson.datatype.jdk8.Jdk8Module;
 import com.fasterxml.jackson.datatype.jsr310.JavaTimeModule;
@@ -39,12 +40,24 @@ public final class Value {
 
     private final ObjectMapper mapper;
     private final TopicType type;
+    /** Is empty if the value has {@code bytes}. */
     private final String json;
+
+    private final byte @Nullable [] bytes;
 
     private Value(ObjectMapper mapper, TopicType type, String json) {
         this.mapper = mapper;
         this.type = type;
         this.json = json;
+        bytes = null;
+    }
+
+    /** Nothing else may change the array. */
+    private Value(ObjectMapper mapper, byte[] bytes) {
+        this.mapper = mapper;
+        this.bytes = bytes;
+        type = TopicType.BINARY;
+        json = "";
     }
 
     /**
@@ -67,11 +80,13 @@ public final class Value {
         if (value instanceof Long || value instanceof Integer || value instanceof Short || value instanceof Byte) {
             return new Value(mapper, TopicType.INT64, value.toString());
         }
-        TopicType type = value instanceof CharSequence
-                ? TopicType.STRING
-                : value instanceof byte[]
-                        ? TopicType.BINARY
-                        : value instanceof Double || value instanceof Float ? TopicType.DOUBLE : TopicType.JSON;
+        if (value instanceof byte[] bytes) {
+            return new Value(mapper, bytes.clone());
+        }
+        if (value instanceof CharSequence text) {
+            return new Value(mapper, TopicType.STRING, Json.quoted(text.toString()));
+        }
+        TopicType type = value instanceof Double || value instanceof Float ? TopicType.DOUBLE : TopicType.JSON;
         try {
             // The protocol fixes the form of the other types. A serializer can write raw text, which must not break the
             // line of the protocol.
@@ -130,7 +145,9 @@ public final class Value {
 
     /** Returns a string, which can also be a JSON string. */
     public String asString() {
-        return read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(String.class));
+        return json.startsWith("\"")
+                ? Json.unquoted(json)
+                : read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(String.class));
     }
 
     /** Returns a number of any type that is a whole number. */
@@ -150,19 +167,24 @@ public final class Value {
         if (type != TopicType.BINARY) {
             throw new IllegalStateException("the value has the type " + type + ", not BINARY");
         }
-        return read(DEFAULT_MAPPER, DEFAULT_MAPPER.constructType(byte[].class));
+        if (isNull()) {
+            throw nullValue();
+        }
+        return bytes == null ? Json.bytes(json) : bytes.clone();
     }
 
     /** Returns the JSON text. A binary value is a string in base64. */
     @JsonValue
     @JsonRawValue
     public String asJson() {
-        return json;
+        return bytes == null ? json : Json.base64(bytes);
     }
 
     /** Converts the value with the mapper of the client that has received it, for example to a record. */
     public <T> T as(Class<T> target) {
-        return read(mapper, mapper.constructType(target));
+        return bytes != null && target == byte[].class
+                ? target.cast(asBytes())
+                : read(mapper, mapper.constructType(target));
     }
 
     /** Converts the value to a generic type, as in {@code as(new TypeReference<List<Order>>() {})}. */
@@ -175,7 +197,7 @@ public final class Value {
         try {
             T converted = isNull() ? null : reader.readValue(textFor(target), target);
             if (converted == null) {
-                throw new IllegalStateException("the value is null: check isNull() first");
+                throw nullValue();
             }
             return converted;
         } catch (JsonProcessingException error) {
@@ -189,7 +211,11 @@ public final class Value {
     private String textFor(JavaType target) {
         return INTEGERS.contains(target.getRawClass()) && OrderedJson.isNumber(json)
                 ? Long.toString(new BigDecimal(json).longValueExact())
-                : json;
+                : asJson();
+    }
+
+    private static IllegalStateException nullValue() {
+        return new IllegalStateException("the value is null: check isNull() first");
     }
 
     private IllegalStateException misfit(JavaType target, String reason, Throwable cause) {
@@ -199,22 +225,26 @@ public final class Value {
 
     @Override
     public boolean equals(@Nullable Object other) {
-        return other instanceof Value value && type == value.type && json.equals(value.json);
+        return other instanceof Value value && type == value.type && asJson().equals(value.asJson());
     }
 
     @Override
     public int hashCode() {
-        return json.hashCode();
+        return asJson().hashCode();
     }
 
     /** Returns the JSON text. */
     @Override
     public String toString() {
-        return json;
+        return asJson();
     }
 
     /** A node sends a large integer as a string. */
-    static Value received(ObjectMapper mapper, String wireType, String json) {
+    static Value received(ObjectMapper mapper, String wireType, JsonNode bare) {
+        if (bare instanceof BinaryNode raw) {
+            return new Value(mapper, raw.binaryValue());
+        }
+        String json = bare.asText("null");
         TopicType type = TopicType.of(wireType);
         return new Value(mapper, type, type == TopicType.INT64 ? json.replace("\"", "") : json.strip());
     }
@@ -225,10 +255,10 @@ public final class Value {
     }
 
     Object bare() {
-        return new RawValue(json);
+        return new RawValue(asJson());
     }
 
     Object typed() {
-        return Map.of(type.wire(), bare());
+        return Map.of(type.wire(), bytes == null ? bare() : bytes);
     }
 }

@@ -3,6 +3,7 @@ package tests;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
@@ -18,6 +19,8 @@ import quorate.protocol.Json;
  */
 final class FakeNode extends WebSocketServer {
     final BlockingQueue<WebSocket> arrivals = new LinkedBlockingQueue<>();
+
+    final BlockingQueue<ByteBuffer> binaryMessages = new LinkedBlockingQueue<>();
 
     private final CompletableFuture<Boolean> started = new CompletableFuture<>();
     private final boolean isSilent;
@@ -36,6 +39,10 @@ final class FakeNode extends WebSocketServer {
     /** Returns when the line is written, so that the steps of two nodes keep their order. */
     void say(WebSocket socket, Object line) throws Exception {
         socket.send(Json.write(line) + "\n");
+        flush(socket);
+    }
+
+    void flush(WebSocket socket) throws Exception {
         ClusterCase.until(() -> {
             onWriteDemand(socket);
             return !socket.hasBufferedData() || !socket.isOpen();
@@ -68,10 +75,15 @@ final class FakeNode extends WebSocketServer {
                         socket.send("{\"close\":{\"code\":0}}\n");
                     } else if (line.has("r") && !isSilent) {
                         socket.send("{\"r\":0,\"reply\":{\"index\":\"0.0\",\"answer\":\"pong\"}}\n");
-                    } else if (line.has("hello") || line.has("n")) {
+                    } else if (line.has("hello") || line.has("n") || line.has("call")) {
                         lines(socket).add(line);
                     }
                 });
+    }
+
+    @Override
+    public void onMessage(WebSocket socket, ByteBuffer message) {
+        binaryMessages.add(message);
     }
 
     @Override

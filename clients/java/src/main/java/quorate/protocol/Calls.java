@@ -24,7 +24,7 @@ public final class Calls {
     void dispatch(Threads threads, Link link, long number, JsonNode asked) {
         // The number of a call is valid on its connection only.
         Consumer<Object> answer = content -> {
-            String line = Json.write(Json.object("call", number, "answer", content));
+            Line line = Json.line(Json.object("call", number, "answer", content));
             threads.onLoop(() -> link.send(line));
         };
         String kind = Json.kind(asked);

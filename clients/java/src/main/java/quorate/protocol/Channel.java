@@ -58,14 +58,14 @@ public final class Channel {
     public CompletableFuture<Answer> write(Object command, Duration limit) {
         long deadline = Threads.now() + limit.toMillis();
         return enter(
-                () -> Json.write(command),
+                () -> Json.line(command),
                 Origin.PROGRAM,
                 (text, answer) -> session.outbox.add(new Outbox.Command(text, deadline, false, answer)));
     }
 
     /** Sends a command before those that wait for room in the window, and without a time limit. */
     public CompletableFuture<Answer> writeFirst(Object command) {
-        return enter(() -> Json.write(command), Origin.LIBRARY, (text, answer) -> {
+        return enter(() -> Json.line(command), Origin.LIBRARY, (text, answer) -> {
             session.outbox.addFirst(new Outbox.Command(text, Long.MAX_VALUE, false, answer));
             session.outbox.flush();
         });
@@ -73,10 +73,10 @@ public final class Channel {
 
     /** Sends a command whose effect ends with the session. It outlasts outages and changes of roles. */
     public CompletableFuture<Answer> insist(Object command) {
-        return enter(() -> Json.write(command), Origin.LIBRARY, this::insist);
+        return enter(() -> Json.line(command), Origin.LIBRARY, this::insist);
     }
 
-    private void insist(String text, CompletableFuture<Answer> outcome) {
+    private void insist(Line text, CompletableFuture<Answer> outcome) {
         var answer = new CompletableFuture<Answer>();
         answer.whenComplete((accepted, error) -> {
             if (error == null) {
@@ -92,8 +92,8 @@ public final class Channel {
 
     /** Sends a command that each new session repeats. {@code refused} learns of a repeat that fails. */
     public CompletableFuture<Answer> register(Object command, Consumer<Throwable> refused) {
-        return limited(enter(() -> Json.write(command), Origin.LIBRARY, (text, answer) -> {
-            answer.thenRun(() -> session.registrations.add(text, refused));
+        return limited(enter(() -> Json.line(command), Origin.LIBRARY, (text, answer) -> {
+            answer.thenRun(() -> session.registrations.add(text.text(), refused));
             insist(text, answer);
         }));
     }
@@ -111,7 +111,7 @@ public final class Channel {
                     case POLL -> Origin.LIBRARY;
                     case LOGIN -> Origin.LOGIN;
                 };
-        return enter(read::text, origin, (text, reply) -> session.readsOf(read.kind())
+        return enter(read::line, origin, (text, reply) -> session.readsOf(read.kind())
                 .add(text, read.timeout(), reply));
     }
 
@@ -164,8 +164,8 @@ public final class Channel {
 
     /** The caller's thread encodes the message, so later changes of its arguments have no effect. */
     private <T> CompletableFuture<T> enter(
-            Supplier<String> encode, Origin origin, BiConsumer<String, CompletableFuture<T>> submit) {
-        String text;
+            Supplier<Line> encode, Origin origin, BiConsumer<Line, CompletableFuture<T>> submit) {
+        Line text;
         try {
             text = encode.get();
         } catch (QuorateException tooLarge) {
@@ -177,7 +177,7 @@ public final class Channel {
                     Failures.TOO_MANY,
                     "over " + limit + " bytes of calls are unanswered: wait for earlier calls, or raise bufferBytes"));
         }
-        long bytes = (long) text.length() + CALL_OVERHEAD_BYTES;
+        long bytes = text.length() + CALL_OVERHEAD_BYTES;
         var outcome = new CompletableFuture<T>();
         pendingBytes.addAndGet(bytes);
         outcome.whenComplete((value, error) -> pendingBytes.addAndGet(-bytes));

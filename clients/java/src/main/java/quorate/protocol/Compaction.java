@@ -48,7 +48,7 @@ final class Compaction {
                         subscription.inbox.rewrite(entries -> subscription.hasSkippable = compact(entries, asked)));
             }
         });
-        session.readsOf(read.kind()).add(read.text(), read.timeout(), reply);
+        session.readsOf(read.kind()).add(read.line(), read.timeout(), reply);
     }
 
     /** Drops the replaced values before a place in the order, and returns whether there are later entries. */

@@ -61,6 +61,7 @@ final class Deliveries {
 
     private @Nullable Long byOthers;
     private int undecided;
+    private boolean hasRawValues;
     private boolean startsInPast;
     private boolean hasInitialValues;
     private boolean owesEverything;
@@ -99,6 +100,7 @@ final class Deliveries {
     }
 
     void welcome(JsonNode welcome) {
+        hasRawValues = Line.allowsRawValues(welcome);
         long applied = welcome.path("last_request").asLong();
         changes.values().forEach(change -> change.isCovered = change.request <= applied);
         if (!welcome.path("lineage").asText().equals(lineage)) {
@@ -237,7 +239,7 @@ final class Deliveries {
 
     private void happened(JsonNode line) {
         if (line.has("sub")) {
-            introduce(line.at("/sub/t").asText(), new KnownTopic(line.path("sub")), false);
+            introduce(line.path("sub").path("t").asText(), new KnownTopic(line.path("sub")), false);
         } else if (line.has("unsub")) {
             String reason = line.at("/unsub/reason").asText();
             // Only the present node knows that a topic was unsubscribed for slowness.
@@ -258,7 +260,7 @@ final class Deliveries {
     }
 
     private void item(JsonNode line) {
-        String id = line.at("/item/t").asText();
+        String id = line.path("item").path("t").asText();
         if (topics.containsKey(id)) {
             return;
         }
@@ -283,13 +285,16 @@ final class Deliveries {
     }
 
     private void value(Kind kind, KnownTopic topic, Position position, JsonNode line) {
-        String text = line.has("d") && topic.newest != null
-                ? ValueText.expand(topic.newest.text(), line.path("d"))
-                : line.path("v").asText();
+        JsonNode content = line.path("v");
+        if (line.has("d") && topic.newest != null) {
+            content = hasRawValues && topic.hasByteDeltas
+                    ? Deltas.ofBytes(topic.newest.content(), line.path("d"))
+                    : Deltas.ofText(topic.newest.content(), line.path("d"));
+        }
         boolean isAlone = (position.ordinal() == 0 && line.path("last").asBoolean())
                 || line.path("single").asBoolean();
         boolean isSkippable = kind == Kind.VALUE && topic.isConflatable && isAlone && !isReplaying();
-        var event = new Delivery(kind, topic, text, position, Json.texts(line.path("h")), isSkippable);
+        var event = new Delivery(kind, topic, content, position, Json.texts(line.path("h")), isSkippable);
         topic.until = position;
         if (kind != Kind.MESSAGE) {
             topic.newest = event;

@@ -23,7 +23,7 @@ final class EventFlow {
     private final Session session;
     private final Subscriptions subscriptions;
     /** The lines that wait for room. The node stops after 1 MiB of them, because they are not reported. */
-    private final Queue<String> held = new ArrayDeque<>();
+    private final Queue<Line> held = new ArrayDeque<>();
 
     private boolean isReportDue;
 
@@ -56,7 +56,7 @@ final class EventFlow {
     }
 
     /** Returns false if the connection must be replaced. */
-    boolean take(JsonNode line, String text) {
+    boolean take(JsonNode line, Line text) {
         if (held.isEmpty() && mayProceed()) {
             return process(line);
         }
@@ -67,7 +67,7 @@ final class EventFlow {
     /** Processes held lines while there is room. Returns false if the connection must be replaced. */
     boolean proceed() {
         while (!held.isEmpty() && mayProceed()) {
-            if (!process(Json.read(held.remove()))) {
+            if (!process(LineParser.parse(held.remove()))) {
                 return false;
             }
         }

@@ -2,45 +2,29 @@ package quorate.protocol;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonParser;
 import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.core.JsonToken;
-import com.fasterxml.jackson.core.StreamReadConstraints;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.databind.node.JsonNodeFactory;
-import java.io.IOException;
-import java.io.UncheckedIOException;
+import com.fasterxml.jackson.databind.node.TextNode;
+import com.fasterxml.jackson.databind.util.RawValue;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
+import java.util.Objects;
 import java.util.function.Function;
-import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /** Reads and writes the lines of {@code quorate.json.1}. */
 public final class Json {
     /** A node ends the connection for a message over 2 MiB. */
     private static final int MESSAGE_BYTES_MAX = 2_000_000;
-    /** These fields remain JSON text, so that no value of another writer is rounded or can end the reader. */
-    private static final Set<String> VALUES = Set.of("v", "value", "response");
-    /** The keys of these objects are chosen by users. */
-    private static final Set<String> MAPS = Set.of("h", "headers", "properties", "values");
+    /** A shorter binary value is sent in base64. */
+    private static final int RAW_BYTES_MIN = 1_024;
 
-    private static final JsonNodeFactory NODES = JsonNodeFactory.instance;
-    private static final ObjectMapper MAPPER = new ObjectMapper(JsonFactory.builder()
-            .disable(JsonFactory.Feature.INTERN_FIELD_NAMES)
-            .disable(JsonFactory.Feature.FAIL_ON_SYMBOL_HASH_OVERFLOW)
-            .streamReadConstraints(StreamReadConstraints.builder()
-                    .maxNestingDepth(Integer.MAX_VALUE)
-                    .maxNumberLength(Integer.MAX_VALUE)
-                    .maxNameLength(Integer.MAX_VALUE)
-                    .build())
-            .build());
+    private static final ObjectMapper MAPPER = new ObjectMapper();
 
     private Json() {}
 
@@ -63,27 +47,49 @@ public final class Json {
 
     /** Returns the text of a message. It refuses whatever would end the connection each time that it is sent. */
     public static String write(Object message) {
-        String text;
+        return line(message).text();
+    }
+
+    /** Returns the JSON text of a binary value. */
+    public static String base64(byte[] value) {
+        return '"' + Base64.getEncoder().encodeToString(value) + '"';
+    }
+
+    /** Reads the JSON text of a binary value. */
+    public static byte[] bytes(String json) {
+        return Base64.getDecoder().decode(unquoted(json.strip()));
+    }
+
+    /** Returns the JSON text of a string. */
+    public static String quoted(String content) {
+        for (int at = 0; at < content.length(); at++) {
+            char letter = content.charAt(at);
+            if (letter < ' ' || letter == '"' || letter == '\\') {
+                return byJackson(content);
+            }
+        }
+        return '"' + content + '"';
+    }
+
+    /** Returns the content of a JSON string. */
+    public static String unquoted(String json) {
         try {
-            text = MAPPER.writeValueAsString(message);
+            return json.indexOf('\\') < 0 ? json.substring(1, json.length() - 1) : MAPPER.readValue(json, String.class);
         } catch (JsonProcessingException error) {
             throw new IllegalArgumentException(error.getOriginalMessage(), error);
         }
-        for (int at = 0; at < text.length(); at++) {
-            if (Character.isSurrogate(text.charAt(at)) && Character.isBmpCodePoint(text.codePointAt(at++))) {
-                throw new IllegalArgumentException(
-                        "a string has half of a surrogate pair: cut text only between characters, or send bytes");
-            }
-        }
-        if (text.length() > MESSAGE_BYTES_MAX / 3 && text.getBytes(UTF_8).length > MESSAGE_BYTES_MAX) {
-            throw Failures.tooLarge();
-        }
-        return text;
     }
 
-    /** Returns the type and the JSON text of a typed value. */
-    public static Map.Entry<String, String> typed(JsonNode value) {
-        return texts(read(value.asText(), key -> true)).entrySet().iterator().next();
+    /** Returns the type and the bare value of a typed value. */
+    public static Map.Entry<String, JsonNode> typed(JsonNode value) {
+        if (value.isBinary()) {
+            return Map.entry("binary", value);
+        }
+        String text = value.asText();
+        int colon = text.indexOf(':');
+        return Map.entry(
+                text.substring(text.indexOf('"') + 1, text.lastIndexOf('"', colon)),
+                TextNode.valueOf(text.substring(colon + 1, text.lastIndexOf('}'))));
     }
 
     /** Converts an object of strings, which may be missing. */
@@ -109,59 +115,65 @@ public final class Json {
         return variant.isTextual() ? variant.asText() : variant.fieldNames().next();
     }
 
-    static JsonNode read(String line) {
-        return read(line, VALUES::contains);
+    /**
+     * Encodes a message, in which each {@code byte[]} is a binary value that never changes. The limit of its size
+     * applies to base64, because the next node may lack raw values.
+     */
+    static Line line(Object message) {
+        var text = new StringBuilder(256);
+        var binaries = new ArrayList<byte[]>(0);
+        append(message, text, binaries);
+        var line = new Line(text.toString(), binaries);
+        String json = line.json();
+        for (int at = 0; at < json.length(); at++) {
+            if (Character.isSurrogate(json.charAt(at)) && Character.isBmpCodePoint(json.codePointAt(at++))) {
+                throw new IllegalArgumentException(
+                        "a string has half of a surrogate pair: cut text only between characters, or send bytes");
+            }
+        }
+        if (line.length() > MESSAGE_BYTES_MAX / 3
+                && line.length() - json.length() + json.getBytes(UTF_8).length > MESSAGE_BYTES_MAX) {
+            throw Failures.tooLarge();
+        }
+        return line;
     }
 
-    private static JsonNode read(String text, Predicate<String> isValue) {
-        try (JsonParser parser = MAPPER.createParser(text.toCharArray())) {
-            parser.nextToken();
-            return node(parser, text, isValue);
-        } catch (IOException error) {
-            throw new UncheckedIOException(error);
+    private static void append(@Nullable Object value, StringBuilder text, List<byte[]> binaries) {
+        if (value instanceof String string) {
+            text.append(quoted(string));
+        } else if (value instanceof RawValue json) {
+            text.append(json.rawValue());
+        } else if (value instanceof byte[] bytes && bytes.length >= RAW_BYTES_MIN) {
+            text.append(Line.GAP);
+            binaries.add(bytes);
+        } else if (value instanceof byte[] bytes) {
+            text.append(base64(bytes));
+        } else if (value instanceof Long || value instanceof Integer || value instanceof Boolean) {
+            text.append(value);
+        } else if (value instanceof Map<?, ?> fields) {
+            int start = text.append('{').length();
+            fields.forEach((key, field) -> {
+                append(
+                        Objects.requireNonNull(key, "a key is null").toString(),
+                        text.length() > start ? text.append(',') : text,
+                        binaries);
+                append(field, text.append(':'), binaries);
+            });
+            text.append('}');
+        } else if (value instanceof List<?> items) {
+            int start = text.append('[').length();
+            items.forEach(item -> append(item, text.length() > start ? text.append(',') : text, binaries));
+            text.append(']');
+        } else {
+            text.append(byJackson(value));
         }
     }
 
-    private static JsonNode node(JsonParser parser, String text, Predicate<String> isValue) throws IOException {
-        return switch (parser.currentToken()) {
-            case START_OBJECT -> {
-                var object = NODES.objectNode();
-                for (String key = parser.nextFieldName(); key != null; key = parser.nextFieldName()) {
-                    boolean isMap = parser.nextToken() == JsonToken.START_OBJECT && MAPS.contains(key);
-                    object.set(
-                            key,
-                            isValue.test(key)
-                                    ? source(parser, text)
-                                    : node(parser, text, isMap ? name -> false : isValue));
-                }
-                yield object;
-            }
-            case START_ARRAY -> {
-                var array = NODES.arrayNode();
-                while (parser.nextToken() != JsonToken.END_ARRAY) {
-                    array.add(node(parser, text, isValue));
-                }
-                yield array;
-            }
-            case VALUE_NUMBER_INT ->
-                NODES.numberNode(
-                        parser.getNumberType() == JsonParser.NumberType.BIG_INTEGER
-                                ? Long.MAX_VALUE
-                                : parser.getLongValue());
-            case VALUE_TRUE, VALUE_FALSE -> NODES.booleanNode(parser.getBooleanValue());
-            case VALUE_NULL -> NODES.nullNode();
-            default -> NODES.textNode(parser.getText());
-        };
-    }
-
-    /** Includes the white space around the value, because the offsets of deltas count it. */
-    private static JsonNode source(JsonParser parser, String text) throws IOException {
-        int start = text.lastIndexOf(':', (int) parser.currentTokenLocation().getCharOffset()) + 1;
-        parser.skipChildren().finishToken();
-        int end = (int) parser.currentLocation().getCharOffset();
-        while (text.charAt(end) <= ' ') {
-            end++;
+    private static String byJackson(@Nullable Object value) {
+        try {
+            return MAPPER.writeValueAsString(value);
+        } catch (JsonProcessingException error) {
+            throw new IllegalArgumentException(error.getOriginalMessage(), error);
         }
-        return NODES.textNode(text.substring(start, end));
     }
 }

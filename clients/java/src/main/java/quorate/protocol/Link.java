@@ -1,24 +1,27 @@
 package quorate.protocol;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.WebSocket;
 import java.net.http.WebSocketHandshakeException;
 import java.nio.ByteBuffer;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Queue;
 import java.util.concurrent.CompletionStage;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import quorate.QuorateException;
 
-/** One WebSocket to a node. The JDK's callbacks only pass their news to the loop. */
+/** One WebSocket to a node. The JDK's callbacks split its pieces into lines, and pass their news to the loop. */
 final class Link implements WebSocket.Listener {
-    private static final int LINE_CHARS_MAX = 64 << 20;
     private static final int PIECES_AHEAD = 256;
     private static final int CLOSE_CODE_BASE = 4_000;
 
     final URI url;
-    final Queue<String> lines = new ArrayDeque<>();
+    final Queue<Line> lines = new ArrayDeque<>();
     /** Called when the socket has opened, has received lines, or has ended. */
     Runnable onChange = () -> {};
     /** Grows with every sign of life. */
@@ -28,7 +31,11 @@ final class Link implements WebSocket.Listener {
     QuorateException end;
 
     private final Threads threads;
-    private final StringBuilder partialLine = new StringBuilder();
+    /** The JDK's callbacks own the splitter. */
+    private final LineSplitter splitter = new LineSplitter();
+
+    private boolean isMalformed;
+    private int piecesTaken;
     private @Nullable WebSocket socket;
     private @Nullable Sender sender;
 
@@ -45,7 +52,18 @@ final class Link implements WebSocket.Listener {
         });
     }
 
+    /** Sends raw values from now on, if the node has offered that. */
+    void welcome(JsonNode welcome) {
+        if (sender != null) {
+            sender.sendsRawValues = Line.allowsRawValues(welcome);
+        }
+    }
+
     void send(String line) {
+        send(new Line(line));
+    }
+
+    void send(Line line) {
         if (sender != null) {
             sender.send(line);
         }
@@ -76,12 +94,17 @@ final class Link implements WebSocket.Listener {
 
     @Override
     public @Nullable CompletionStage<?> onText(WebSocket from, CharSequence data, boolean last) {
-        return receive(from, data.toString());
+        return receive(from, data.length(), found -> splitter.split(data.toString(), found));
+    }
+
+    @Override
+    public @Nullable CompletionStage<?> onBinary(WebSocket from, ByteBuffer data, boolean last) {
+        return receive(from, data.remaining(), found -> splitter.split(data, found));
     }
 
     @Override
     public @Nullable CompletionStage<?> onPong(WebSocket from, ByteBuffer message) {
-        return receive(from, "");
+        return receive(from, 0, found -> {});
     }
 
     @Override
@@ -117,31 +140,31 @@ final class Link implements WebSocket.Listener {
         });
     }
 
-    private @Nullable CompletionStage<?> receive(WebSocket from, String piece) {
-        threads.onLoop(() -> {
-            received += piece.length() + 1;
-            int start = 0;
-            for (int feed = piece.indexOf('\n'); feed >= 0; feed = piece.indexOf('\n', start)) {
-                String line = piece.substring(start, feed);
-                if (!partialLine.isEmpty()) {
-                    line = partialLine + line;
-                    partialLine.setLength(0);
-                    partialLine.trimToSize();
-                }
-                if (!line.isBlank()) {
-                    lines.add(line);
-                }
-                start = feed + 1;
-            }
-            if (partialLine.append(piece, start, piece.length()).length() > LINE_CHARS_MAX) {
-                ended(Failures.of(Failures.MALFORMED, "a line is longer than " + LINE_CHARS_MAX + " characters"));
-            } else {
-                from.request(1);
-            }
-            if (!lines.isEmpty()) {
-                onChange.run();
-            }
-        });
+    private @Nullable CompletionStage<?> receive(WebSocket from, int size, Consumer<List<Line>> split) {
+        if (isMalformed) {
+            return null;
+        }
+        var found = new ArrayList<Line>();
+        try {
+            split.accept(found);
+            threads.onLoop(() -> take(from, size, found));
+        } catch (QuorateException tooLong) {
+            isMalformed = true;
+            threads.onLoop(() -> take(from, size, found));
+            ended(tooLong);
+        }
         return null;
+    }
+
+    private void take(WebSocket from, int size, List<Line> found) {
+        received += size + 1;
+        if (++piecesTaken == PIECES_AHEAD / 2) {
+            piecesTaken = 0;
+            from.request(PIECES_AHEAD / 2);
+        }
+        lines.addAll(found);
+        if (!lines.isEmpty()) {
+            onChange.run();
+        }
     }
 }

@@ -34,7 +34,7 @@ final class OlderValues {
         var query = Json.variant("fetch", "selector", selector.text, "values", 0, "from", from);
         var read = new Read(Read.Kind.QUERY, query, session.settings.timeout());
         var reply = new CompletableFuture<JsonNode>();
-        session.readsOf(read.kind()).add(read.text(), read.timeout(), reply);
+        session.readsOf(read.kind()).add(read.line(), read.timeout(), reply);
         return reply.thenApply(Read::content).thenCompose(page -> {
             JsonNode rows = page.path("rows");
             rows.forEach(this::store);
@@ -54,9 +54,9 @@ final class OlderValues {
         Position version = Position.of(row.path("version"));
         // A newer value arrives as an event, ahead of the selection that follows this read.
         if (!version.isAfter(session.events.deliveries.newest)) {
-            String text = row.path("value").asText("null");
             var headers = Json.texts(row.path("headers"));
-            topic.newest = new Delivery(Kind.INITIAL_VALUE, topic, text, version.endOfCommand(), headers, false);
+            topic.newest =
+                    new Delivery(Kind.INITIAL_VALUE, topic, row.path("value"), version.endOfCommand(), headers, false);
         }
     }
 }

@@ -21,13 +21,13 @@ final class Outbox {
      * learns its number just before it is first sent.
      */
     record Command(
-            String text,
+            Line line,
             long deadline,
             boolean endsWithSession,
             CompletableFuture<Answer> answer,
             LongConsumer numbered) {
-        Command(String text, long deadline, boolean endsWithSession, CompletableFuture<Answer> answer) {
-            this(text, deadline, endsWithSession, answer, number -> {});
+        Command(Line line, long deadline, boolean endsWithSession, CompletableFuture<Answer> answer) {
+            this(line, deadline, endsWithSession, answer, number -> {});
         }
     }
 
@@ -156,7 +156,7 @@ final class Outbox {
                 sent.put(cursor, command);
                 command.numbered().accept(cursor);
             }
-            link.send("{\"n\":" + cursor++ + ",\"command\":" + command.text() + "}");
+            link.send(command.line().within("{\"n\":" + cursor++ + ",\"command\":"));
         }
     }
 }

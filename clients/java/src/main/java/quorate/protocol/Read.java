@@ -37,8 +37,8 @@ public record Read(Kind kind, Object query, Duration timeout, @Nullable String l
         return answer.isObject() ? answer.elements().next() : answer;
     }
 
-    String text() {
-        return Json.write(Json.object(
+    Line line() {
+        return Json.line(Json.object(
                 "level",
                 level,
                 "at_least",

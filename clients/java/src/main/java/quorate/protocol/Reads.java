@@ -14,7 +14,16 @@ import quorate.QuorateException;
 
 /** The unanswered reads of one kind in a session. */
 final class Reads {
-    private record Pending(String text, CompletableFuture<JsonNode> reply) {}
+    /** A record would hash the whole line. */
+    private static final class Pending {
+        final Line line;
+        final CompletableFuture<JsonNode> reply;
+
+        Pending(Line line, CompletableFuture<JsonNode> reply) {
+            this.line = line;
+            this.reply = reply;
+        }
+    }
 
     final Read.Kind kind;
 
@@ -30,8 +39,8 @@ final class Reads {
         this.kind = kind;
     }
 
-    void add(String text, Duration timeout, CompletableFuture<JsonNode> reply) {
-        var read = new Pending(text, reply);
+    void add(Line line, Duration timeout, CompletableFuture<JsonNode> reply) {
+        var read = new Pending(line, reply);
         Future<?> timer = session.threads().after(timeout.toMillis(), () -> {
             int code = kind == Read.Kind.REQUEST && sent.containsValue(read)
                     ? Failures.REQUEST_TIMEOUT
@@ -59,14 +68,14 @@ final class Reads {
         }
         JsonNode refusal = reply.path("answer").path("refused");
         if (refusal.isMissingNode()) {
-            read.reply().complete(reply);
+            read.reply.complete(reply);
         } else if (refusal.has("retry_ms") && kind != Read.Kind.LOGIN) {
             session.threads().after(refusal.path("retry_ms").asLong(), () -> {
                 waiting.add(read);
                 flush();
             });
         } else {
-            read.reply().completeExceptionally(Failures.of(refusal));
+            read.reply.completeExceptionally(Failures.of(refusal));
         }
         flush();
     }
@@ -74,9 +83,8 @@ final class Reads {
     void detach() {
         for (Pending read : sent.values()) {
             if (kind == Read.Kind.REQUEST) {
-                read.reply()
-                        .completeExceptionally(Failures.of(
-                                Failures.REQUEST_LOST, "the connection was lost; the request may have been received"));
+                read.reply.completeExceptionally(Failures.of(
+                        Failures.REQUEST_LOST, "the connection was lost; the request may have been received"));
             } else {
                 waiting.add(read);
             }
@@ -85,7 +93,7 @@ final class Reads {
     }
 
     void fail(QuorateException end) {
-        List.copyOf(open).forEach(read -> read.reply().completeExceptionally(Failures.after(end, false)));
+        List.copyOf(open).forEach(read -> read.reply.completeExceptionally(Failures.after(end, false)));
     }
 
     void flush() {
@@ -96,10 +104,10 @@ final class Reads {
                 && !waiting.isEmpty()) {
             Pending read = waiting.iterator().next();
             waiting.remove(read);
-            if (!read.reply().isDone()) {
+            if (!read.reply.isDone()) {
                 long number = ++session.lastRead;
                 sent.put(number, read);
-                link.send("{\"r\":" + number + ",\"read\":" + read.text() + "}");
+                link.send(read.line.within("{\"r\":" + number + ",\"read\":"));
             }
         }
     }

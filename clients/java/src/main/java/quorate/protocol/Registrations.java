@@ -65,7 +65,7 @@ final class Registrations {
                 refused(command, error);
             }
         });
-        return new Outbox.Command(command, Long.MAX_VALUE, true, answer);
+        return new Outbox.Command(new Line(command), Long.MAX_VALUE, true, answer);
     }
 
     private void accepted(String command) {

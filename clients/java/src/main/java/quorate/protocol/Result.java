@@ -15,6 +15,8 @@ import org.jspecify.annotations.Nullable;
 public final class Result<T extends @Nullable Object> extends CompletableFuture<T> {
     private final CompletableFuture<T> outcome = new CompletableFuture<>();
     private final CompletableFuture<?> operation;
+    /** A thread that waits for the outcome publishes it, so no worker has to wake for it. */
+    private volatile boolean isAwaited;
 
     private Result(CompletableFuture<?> operation) {
         this.operation = operation;
@@ -40,9 +42,10 @@ public final class Result<T extends @Nullable Object> extends CompletableFuture<
             Function<Throwable, Throwable> explain) {
         var result = new Result<T>(operation);
         operation.thenApply(convert).whenComplete((value, error) -> {
-            if (error == null
+            boolean isFirst = error == null
                     ? result.outcome.complete(value)
-                    : result.outcome.completeExceptionally(explain.apply(Failures.cause(error)))) {
+                    : result.outcome.completeExceptionally(explain.apply(Failures.cause(error)));
+            if (isFirst && !result.isAwaited) {
                 threads.completions.add(result::publish);
             }
         });
@@ -62,27 +65,33 @@ public final class Result<T extends @Nullable Object> extends CompletableFuture<
 
     @Override
     public T join() {
+        isAwaited = true;
         try {
             return outcome.join();
         } finally {
+            isAwaited = false;
             publish();
         }
     }
 
     @Override
     public T get() throws InterruptedException, ExecutionException {
+        isAwaited = true;
         try {
             return outcome.get();
         } finally {
+            isAwaited = false;
             publish();
         }
     }
 
     @Override
     public T get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
+        isAwaited = true;
         try {
             return outcome.get(timeout, unit);
         } finally {
+            isAwaited = false;
             publish();
         }
     }

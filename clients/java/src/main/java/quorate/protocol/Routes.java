@@ -62,7 +62,9 @@ final class Routes {
     }
 
     Collection<KnownTopic> matching(Selector selector) {
-        var found = new LinkedHashSet<KnownTopic>();
+        // Only the members of a set can overlap.
+        Collection<KnownTopic> found =
+                selector.paths.size() + selector.expressions.size() > 1 ? new LinkedHashSet<>() : new ArrayList<>();
         for (String path : selector.paths) {
             KnownTopic topic = topics.get(path);
             if (topic != null) {

@@ -142,7 +142,7 @@ final class Search {
     private void changed(Link link) {
         if (!link.lines.isEmpty()) {
             try {
-                answered(link, Json.read(link.lines.remove()));
+                answered(link, LineParser.parse(link.lines.remove()));
             } catch (RuntimeException error) {
                 failed(link, Failures.of(Failures.MALFORMED, "the answer is not from a Quorate node", false, error));
             }

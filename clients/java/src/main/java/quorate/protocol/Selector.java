@@ -70,7 +70,7 @@ public final class Selector {
         }
         String source = member.substring(1).replaceFirst("/{1,2}\\z", "");
         int slashes = member.length() - 1 - source.length();
-        Predicate<String> whole = isSplit ? bySegments(source) : compile(source).asMatchPredicate();
+        Predicate<String> whole = isSplit && SPECIAL.matcher(source).find() ? bySegments(source) : matcher(source);
         expressions.add(new Expression(
                 prefix(source, isSplit),
                 path -> (slashes != 1 && whole.test(path)) || (slashes != 0 && matchesAncestor(whole, path))));
@@ -86,13 +86,13 @@ public final class Selector {
     }
 
     private static Predicate<String> bySegments(String source) {
-        List<Pattern> parts =
-                Arrays.stream(source.split("/", -1)).map(Selector::compile).toList();
+        List<Predicate<String>> parts =
+                Arrays.stream(source.split("/", -1)).map(Selector::matcher).toList();
         return path -> {
             String[] names = path.split("/", -1);
             boolean matches = names.length == parts.size();
             for (int at = 0; matches && at < names.length; at++) {
-                matches = parts.get(at).matcher(names[at]).matches();
+                matches = parts.get(at).test(names[at]);
             }
             return matches;
         };
@@ -109,6 +109,10 @@ public final class Selector {
         }
         // A quantifier can make the last character optional.
         return plain.substring(0, plain.offsetByCodePoints(plain.length(), -1));
+    }
+
+    private static Predicate<String> matcher(String source) {
+        return SPECIAL.matcher(source).find() ? compile(source).asMatchPredicate() : source::equals;
     }
 
     private static Pattern compile(String source) {

@@ -1,9 +1,11 @@
 package quorate.protocol;
 
 import java.net.http.WebSocket;
+import java.nio.Buffer;
 import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
 import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
 
@@ -19,9 +21,11 @@ final class Sender {
     /** A node slows down a client that sends more than 100. */
     private static final int PINGS_PER_SECOND = 64;
 
+    boolean sendsRawValues;
+
     private final Threads threads;
     private final WebSocket socket;
-    private final Queue<String> unsent = new ArrayDeque<>();
+    private final Queue<Line> unsent = new ArrayDeque<>();
     private boolean isWriting;
     private long pingsPaidUntil = Threads.now();
 
@@ -30,7 +34,7 @@ final class Sender {
         this.socket = socket;
     }
 
-    void send(String line) {
+    void send(Line line) {
         unsent.add(line);
         if (!isWriting) {
             isWriting = true;
@@ -43,24 +47,60 @@ final class Sender {
         if (!isWriting) {
             return;
         }
-        var message = new StringBuilder(unsent.remove());
-        while (!unsent.isEmpty() && message.length() + unsent.element().length() < BATCH_CHARS_MAX) {
-            message.append('\n').append(unsent.remove());
+        Line batch = takeBatch();
+        // The JDK encodes an array much faster than a string.
+        write(
+                sendsRawValues && !batch.binaries().isEmpty()
+                        ? batch.raw()
+                        : CharBuffer.wrap(batch.text().toCharArray()));
+    }
+
+    private Line takeBatch() {
+        Line first = unsent.remove();
+        long length = first.length();
+        if (unsent.isEmpty() || length >= BATCH_CHARS_MAX) {
+            return first;
         }
-        writeFrom(message.toString().toCharArray(), 0);
+        var json = new StringBuilder(first.json());
+        var binaries = new ArrayList<>(first.binaries());
+        while (!unsent.isEmpty() && length + unsent.element().length() < BATCH_CHARS_MAX) {
+            Line next = unsent.remove();
+            length += next.length() + 1;
+            json.append('\n').append(next.json());
+            binaries.addAll(next.binaries());
+        }
+        return new Line(json.toString(), binaries);
+    }
+
+    /** Writes the rest of a message, for as long as the socket takes it at once. */
+    private void write(Buffer message) {
+        CompletableFuture<WebSocket> sent;
+        do {
+            sent = writeFragment(message);
+        } while (message.hasRemaining() && sent.isDone() && !sent.isCompletedExceptionally());
+        sent.thenRun(() -> threads.onLoop(message.hasRemaining() ? () -> write(message) : this::writeBatch));
     }
 
     /** Puts pings between the frames of a long message. Their pongs show both sides that a slow upload advances. */
-    private void writeFrom(char[] message, int start) {
-        int size = Math.max(FRAGMENT_CHARS_MIN, message.length / PINGS_PER_SECOND + 1);
-        boolean isLast = message.length - start <= Math.max(size + 1, BATCH_CHARS_MAX);
-        int end = isLast ? message.length : start + size + (Character.isLowSurrogate(message[start + size]) ? 1 : 0);
-        // The JDK encodes an array much faster than a string.
-        CompletableFuture<WebSocket> sent = socket.sendText(CharBuffer.wrap(message, start, end - start), isLast);
-        if (!isLast && pingsPaidUntil < Threads.now() + 1_000) {
-            pingsPaidUntil = Math.max(pingsPaidUntil, Threads.now()) + 1_000 / PINGS_PER_SECOND;
-            sent = sent.thenCompose(same -> same.sendPing(ByteBuffer.allocate(0)));
+    private CompletableFuture<WebSocket> writeFragment(Buffer message) {
+        long now = Threads.now();
+        boolean mayPing = pingsPaidUntil < now + 1_000;
+        int size = Math.max(mayPing ? FRAGMENT_CHARS_MIN : BATCH_CHARS_MAX, message.limit() / PINGS_PER_SECOND + 1);
+        boolean isLast = message.remaining() <= Math.max(size + 1, BATCH_CHARS_MAX);
+        int start = message.position();
+        if (isLast) {
+            size = message.remaining();
+        } else if (message instanceof CharBuffer text && Character.isLowSurrogate(text.get(start + size))) {
+            size++;
         }
-        sent.thenRun(() -> threads.onLoop(isLast ? this::writeBatch : () -> writeFrom(message, end)));
+        Buffer fragment = message.position(start + size).slice(start, size);
+        CompletableFuture<WebSocket> sent = fragment instanceof ByteBuffer bytes
+                ? socket.sendBinary(bytes, isLast)
+                : socket.sendText((CharBuffer) fragment, isLast);
+        if (isLast || !mayPing) {
+            return sent;
+        }
+        pingsPaidUntil = Math.max(pingsPaidUntil, now) + 1_000 / PINGS_PER_SECOND;
+        return sent.thenCompose(same -> same.sendPing(ByteBuffer.allocate(0)));
     }
 }

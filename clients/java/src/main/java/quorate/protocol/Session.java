@@ -21,8 +21,8 @@ import quorate.SessionState;
  * the public methods, and the program's calls enter through {@link Channel}.
  */
 public final class Session {
-    /** Calls, later values, idle heartbeats and pieces. */
-    private static final int FEATURES = 8 + 32 + 64 + 512;
+    /** Calls, later values, idle heartbeats, pieces and raw values. */
+    private static final int FEATURES = 8 + 32 + 64 + 512 + Line.RAW_VALUES;
 
     private static final int DELTAS = 256;
     private static final long CLOSE_PATIENCE_MS = 5_000;
@@ -142,8 +142,9 @@ public final class Session {
         return isFailure;
     }
 
+    @SuppressWarnings("EnumOrdinal")
     Reads readsOf(Read.Kind kind) {
-        return reads.stream().filter(some -> some.kind == kind).findFirst().orElseThrow();
+        return reads.get(kind.ordinal());
     }
 
     void release() {
@@ -199,6 +200,7 @@ public final class Session {
         id = welcome.path("session").asText();
         node = welcome.path("node").asText();
         link = next;
+        next.welcome(welcome);
         next.onChange = this::readLines;
         liveness.restart(welcome.path("limits"), greetedAt);
         events.welcome(welcome);
@@ -325,8 +327,8 @@ public final class Session {
         threads().after(GOODBYE_MS, () -> fail(reason));
     }
 
-    private void take(Link from, String text) {
-        JsonNode line = Json.read(text);
+    private void take(Link from, Line text) {
+        JsonNode line = LineParser.parse(text);
         if (line.has("p") || line.has("item") || line.has("bulk_end")) {
             if (!isLeaving && !events.take(line, text)) {
                 lost(missingBase());
@@ -343,7 +345,9 @@ public final class Session {
             liveness.pong(line.path("reply"));
         } else if (line.has("r")) {
             events.deliveries.answered(Position.of(line.path("reply").path("index")));
-            reads.forEach(kind -> kind.answer(line.path("r").asLong(), line.path("reply")));
+            long number = line.path("r").asLong();
+            JsonNode reply = line.path("reply");
+            reads.forEach(kind -> kind.answer(number, reply));
         } else if (line.has("asked")) {
             calls.dispatch(threads(), from, line.path("call").asLong(), line.path("asked"));
         } else if (line.has("beat")) {

@@ -142,13 +142,22 @@ public final class Subscriptions {
         unfiltered.forEach(watcher -> put(watcher, event, isItem));
         if (topic.isFallback) {
             fallbacks.forEach(watcher -> put(watcher, event, isItem));
-        } else if (isItem && topic.newest != null && topic.routes.stream().allMatch(one -> one.isTooLarge)) {
+        } else if (isItem && topic.newest != null && isUnwanted(topic)) {
             topic.newest = null;
             topic.lacksValue = true;
         }
         if (event.kind() == Kind.UNSUBSCRIBED) {
             routes.remove(topic);
         }
+    }
+
+    private static boolean isUnwanted(KnownTopic topic) {
+        for (Subscription subscription : topic.routes) {
+            if (!subscription.isTooLarge) {
+                return false;
+            }
+        }
+        return true;
     }
 
     /** Does whatever has waited for the line or the answer that has just arrived. */
@@ -416,9 +425,9 @@ public final class Subscriptions {
                 settle();
             }
         });
-        String text = Json.write(
-                Json.variant("select", "scope", subscription.scope, "selector", selector, "select", selects));
-        return new Outbox.Command(text, Long.MAX_VALUE, false, answer, request -> deliveries.sent(change, request));
+        Line line =
+                Json.line(Json.variant("select", "scope", subscription.scope, "selector", selector, "select", selects));
+        return new Outbox.Command(line, Long.MAX_VALUE, false, answer, request -> deliveries.sent(change, request));
     }
 
     /** Passes the topics that only this subscription has matched, and that the session still has, to the fallback. */

@@ -8,6 +8,7 @@ import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
@@ -22,6 +23,9 @@ public final class Threads {
     public static final System.Logger LOG = System.getLogger("quorate");
 
     private static final long STOP_MS = 2_000;
+
+    /** Runs the calls of handlers. */
+    public final Executor handlers = new HandlerPool(this);
 
     final ThreadPools pools;
 
