@@ -206,6 +206,34 @@ fn commands_with_an_effect_are_found_by_their_keys() {
 
 /// Entries that were truncated before they were committed, in an earlier segment.
 #[test]
+fn keys_are_found_in_a_segment_with_many_leaves() {
+    const BUSY: u16 = 1_000;
+    let long_key = |entry: u64| format!("{entry:04}").repeat(250).into_bytes();
+    let keys = Arc::new(move |record: &Record, post: &mut dyn FnMut(&[u8], u16)| {
+        post(&long_key(record.index), 0);
+        (0..BUSY).for_each(|number| post(b"0050 busy", number));
+    });
+    let node = Node::with_entries(300);
+    let options = IndexOptions { owner: OWNER, keys, replay: Box::new(|_, _| Replayed::NotNow) };
+    let place = IndexLocation::Memory(MemoryStore::new());
+    let (index, mut worker) = IndexWorker::new(place, node.log.clone(), options);
+    node.entries().for_each(|entry| index.offer(entry, &[]));
+    settle(&mut worker);
+    let segment = index.segments()[0];
+    assert!(segment.leaves > 2, "{segment:?}");
+    let entries = segment.first_index..segment.next_index;
+    for entry in entries.clone() {
+        assert_eq!(index.postings(segment.id, &long_key(entry)).unwrap(), [entry << 16]);
+    }
+    let of_entry = |entry: u64| (0..BUSY).map(move |number| entry << 16 | u64::from(number));
+    let busy: Vec<u64> = entries.flat_map(of_entry).collect();
+    assert_eq!(index.postings(segment.id, b"0050 busy").unwrap(), busy);
+    for absent in [&b""[..], b"0050", b"z"] {
+        assert!(index.postings(segment.id, absent).unwrap().is_empty());
+    }
+}
+
+#[test]
 fn an_entry_that_replaced_another_is_indexed_once() {
     let mut node = Node::with_entries(300);
     let kept = node.log.next_index() - 180;

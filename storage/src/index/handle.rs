@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWri
 use super::indexed_segment::IndexedSegment;
 use super::ineffective::{Blocks, Ineffective};
 use super::location::IndexDamage;
-use super::postings::{Leaf, leaf_key};
+use super::postings::{begins_below, leaf_key, read_leaf};
 use super::store::{Store, StoreError, Tree};
 
 /// A handle of the index; clones are the same index.
@@ -274,25 +274,21 @@ impl Shared {
 }
 
 fn read_postings(store: &Store, segment: &IndexedSegment, key: &[u8]) -> Result<Vec<u64>, Failure> {
-    let leaf = |number: u32| -> Result<Leaf, Failure> {
-        let bytes = store.get(Tree::Postings, &leaf_key(segment.id, number))?;
-        bytes.and_then(|bytes| Leaf::decode(&bytes)).ok_or(Failure::Damage("a leaf of postings"))
-    };
+    const DAMAGE: Failure = Failure::Damage("a leaf of postings");
+    let leaf = |number| store.get(Tree::Postings, &leaf_key(segment.id, number))?.ok_or(DAMAGE);
     // Binary search for the first leaf that may contain the key.
     let (mut low, mut high) = (0, segment.leaves);
-    while low < high {
+    while high - low > 1 {
         let middle = low + (high - low) / 2;
-        if leaf(middle)?.reaches(key) {
-            high = middle;
+        if begins_below(&leaf(middle)?, key).ok_or(DAMAGE)? {
+            low = middle;
         } else {
-            low = middle + 1;
+            high = middle;
         }
     }
     let mut positions = Vec::new();
     for number in low..segment.leaves {
-        let leaf = leaf(number)?;
-        positions.extend_from_slice(leaf.positions(key));
-        if !leaf.may_continue(key) {
+        if !read_leaf(&leaf(number)?, key, &mut positions).ok_or(DAMAGE)? {
             break;
         }
     }

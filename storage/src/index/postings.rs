@@ -153,59 +153,37 @@ impl LeafBuilder {
     }
 }
 
-/// A leaf, decoded. `None` anywhere in here means damage.
-#[derive(Debug)]
-pub(super) struct Leaf {
-    groups: Vec<(Bytes, Vec<u64>)>,
+/// Whether a leaf begins with a key below this one. `None` means damage.
+pub(super) fn begins_below(leaf: &[u8], key: &[u8]) -> Option<bool> {
+    Some(take_key(&mut leaf.strip_prefix(&[LEAF_VERSION])?)? < cut(key))
 }
 
-impl Leaf {
-    pub(super) fn decode(bytes: &Bytes) -> Option<Self> {
-        let mut rest = bytes.clone();
-        if rest.try_get_u8().ok()? != LEAF_VERSION {
+/// Appends the positions that a leaf has for a key, and returns whether the next leaf may have more. `None` means damage.
+pub(super) fn read_leaf(leaf: &[u8], key: &[u8], positions: &mut Vec<u64>) -> Option<bool> {
+    let (mut rest, key) = (leaf.strip_prefix(&[LEAF_VERSION])?, cut(key));
+    let mut before = None;
+    while !rest.is_empty() {
+        let group = take_key(&mut rest)?;
+        if before.replace(group) >= Some(group) {
             return None;
         }
-        let mut groups: Vec<(Bytes, Vec<u64>)> = Vec::new();
-        while rest.has_remaining() {
-            let key_bytes = usize::from(rest.try_get_u16_le().ok()?);
-            if key_bytes > rest.len() {
-                return None;
-            }
-            let key = rest.split_to(key_bytes);
-            let count = rest.try_get_u32_le().ok()? as usize;
-            // A posting takes at least one byte, which bounds the allocation for a false count.
-            let mut positions = Vec::with_capacity(count.min(rest.len()));
-            let mut last = 0_u64;
-            for _ in 0..count {
-                last = last.checked_add(take_varint(&mut rest)?)?;
+        if group > key {
+            return Some(false);
+        }
+        let (is_wanted, mut last) = (group == key, 0_u64);
+        for _ in 0..rest.try_get_u32_le().ok()? {
+            last = last.checked_add(take_varint(&mut rest)?)?;
+            if is_wanted {
                 positions.push(last);
             }
-            if groups.last().is_some_and(|(before, _)| *before >= key) {
-                return None;
-            }
-            groups.push((key, positions));
         }
-        (!groups.is_empty()).then_some(Self { groups })
     }
+    before.map(|_| true)
+}
 
-    /// Whether the first posting of the key would be in this leaf or in an earlier one.
-    pub(super) fn reaches(&self, key: &[u8]) -> bool {
-        self.groups.last().is_some_and(|(last, _)| &last[..] >= cut(key))
-    }
-
-    /// Whether the next leaf may have more postings of the key.
-    pub(super) fn may_continue(&self, key: &[u8]) -> bool {
-        self.groups.last().is_some_and(|(last, _)| &last[..] <= cut(key))
-    }
-
-    /// The positions of a key in this leaf.
-    pub(super) fn positions(&self, key: &[u8]) -> &[u64] {
-        self.groups
-            .binary_search_by(|(group, _)| group[..].cmp(cut(key)))
-            .ok()
-            .and_then(|at| self.groups.get(at))
-            .map_or(&[], |(_, positions)| positions)
-    }
+fn take_key<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let key_bytes = usize::from(rest.try_get_u16_le().ok()?);
+    rest.split_off(..key_bytes)
 }
 
 /// The tree key of a leaf.
@@ -246,25 +224,35 @@ mod tests {
 
     use super::*;
 
-    fn packed(items: &[(&[u8], u64)]) -> Vec<Leaf> {
+    fn packed(items: &[(&[u8], u64)]) -> Vec<Bytes> {
         let mut builder = PostingsBuilder::default();
         for (key, position) in items {
             builder.add(key, *position);
         }
-        let decoded = |bytes: &Bytes| {
-            assert!(bytes.len() < VALUE_BYTES_LIMIT);
-            Leaf::decode(bytes).unwrap()
-        };
-        builder.into_leaves().iter().map(decoded).collect()
+        let leaves = builder.into_leaves();
+        assert!(leaves.iter().all(|leaf| leaf.len() < VALUE_BYTES_LIMIT));
+        leaves
+    }
+
+    fn positions(leaves: &[Bytes], key: &[u8]) -> Vec<u64> {
+        let mut positions = Vec::new();
+        for leaf in leaves {
+            read_leaf(leaf, key, &mut positions).unwrap();
+        }
+        positions
     }
 
     #[test]
     fn positions_come_back_in_order() {
         let leaves = packed(&[(b"b", 5 << 16), (b"a", 1 << 16), (b"b", 3 << 16 | 2)]);
         assert_eq!(leaves.len(), 1);
-        assert_eq!(leaves[0].positions(b"a"), [1 << 16]);
-        assert_eq!(leaves[0].positions(b"b"), [3 << 16 | 2, 5 << 16]);
-        assert!(leaves[0].positions(b"c").is_empty());
+        assert_eq!(positions(&leaves, b"a"), [1 << 16]);
+        assert_eq!(positions(&leaves, b"b"), [3 << 16 | 2, 5 << 16]);
+        assert!(positions(&leaves, b"c").is_empty());
+        let keys = [b"a", b"b", b"c"];
+        assert_eq!(keys.map(|key| begins_below(&leaves[0], key).unwrap()), [false, true, true]);
+        let may_continue = |key: &[u8; 1]| read_leaf(&leaves[0], key, &mut Vec::new()).unwrap();
+        assert_eq!(keys.map(may_continue), [false, true, true]);
     }
 
     #[test]
@@ -272,7 +260,7 @@ mod tests {
         let items: Vec<(&[u8], u64)> = (0..100_000_u64).map(|n| (&b"busy"[..], n << 16)).collect();
         let leaves = packed(&items);
         assert!(leaves.len() > 2);
-        let back = leaves.iter().flat_map(|leaf| leaf.positions(b"busy").iter().copied());
+        let back = positions(&leaves, b"busy").into_iter();
         assert!(back.eq(items.iter().map(|(_, position)| *position)));
     }
 
@@ -288,17 +276,18 @@ mod tests {
         ) {
             let refs: Vec<(&[u8], u64)> = items.iter().map(|(key, at)| (&key[..], *at)).collect();
             let leaves = packed(&refs);
-            for (key, position) in &items {
-                prop_assert!(leaves.iter().any(|leaf| leaf.positions(key).contains(position)));
+            for (key, _) in &items {
+                let mut expected: Vec<u64> =
+                    items.iter().filter(|(other, _)| other == key).map(|(_, at)| *at).collect();
+                expected.sort_unstable();
+                prop_assert_eq!(positions(&leaves, key), expected);
             }
-            let total: usize =
-                leaves.iter().flat_map(|leaf| leaf.groups.iter()).map(|(_, at)| at.len()).sum();
-            prop_assert_eq!(total, items.len());
         }
 
         #[test]
         fn any_bytes_decode_or_do_not(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-            let _ = Leaf::decode(&Bytes::from(bytes));
+            let leaf = [&[LEAF_VERSION], &bytes[..]].concat();
+            let _ = (begins_below(&leaf, b"key"), read_leaf(&leaf, b"key", &mut Vec::new()));
         }
     }
 }
