@@ -1,9 +1,13 @@
 //! Events that have left memory, read from disk.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate::domain::command::step::{Step, StepAction};
-use quorate::domain::command::{Command, RemoveTopics, SetByPath, SetTopic, Transact, Update};
+use quorate::domain::command::{
+    Command, PatchTopic, RemoveTopics, SetByPath, SetTopic, Transact, Update,
+};
 use quorate::domain::constraint::Constraint;
 use quorate::domain::effect::Effect;
 use quorate::domain::id::{Index, Position, SessionId, TopicId};
@@ -263,6 +267,90 @@ async fn the_history_of_a_topic_is_the_same_on_all_nodes() {
     cluster.stop_all().await;
 }
 
+/// Sets, patches and repeats the JSON topic `recorded` with many commands in an entry. Returns the values that it has had.
+async fn write_burst(writer: &mut Writer, numbers: Range<u64>) -> Vec<(Index, Bytes)> {
+    let json = |number: u64| TypedValue {
+        value_type: TopicType::Json,
+        bytes: Some(format!("[{number}]").into()),
+    };
+    let set = |at, number| {
+        let specification = Some(Specification::plain(TopicType::Json));
+        let (path, constraint, value) = (path(at), Constraint::unconstrained(), json(number));
+        Command::SetTopic(SetTopic { path, specification, constraint, value })
+    };
+    let mut effective = Vec::new();
+    for number in numbers {
+        let constraint = Constraint::unconstrained();
+        let command = match number % 3 {
+            0 => set("recorded", number),
+            1 => {
+                let patch = format!(r#"[{{"op":"replace","path":"/0","value":{number}}}]"#).into();
+                Command::PatchTopic(PatchTopic { path: path("recorded"), constraint, patch })
+            }
+            _ => {
+                let action = StepAction::Set { specification: None, value: json(number) };
+                let step = Step { path: path("recorded"), constraint, action };
+                Command::Transact(Transact::new(vec![step]).unwrap())
+            }
+        };
+        effective.push((writer.send(&command).await, json(number).bytes.unwrap()));
+        writer.send(&set("recorded", number)).await;
+        writer.send(&set("other", number)).await;
+    }
+    while writer.in_flight() > 0 {
+        writer.receive().await;
+    }
+    let index_of = |request: u64| writer.answered[request as usize - 1].index;
+    effective.into_iter().map(|(request, value)| (index_of(request), value)).collect()
+}
+
+/// Reads the history of `recorded` in both directions, in short pages and in a long one.
+async fn assert_history(node: &Replication, expected: &[(Index, Bytes)]) {
+    for (newest_first, limit) in [(true, 7), (false, 7), (true, 1_000), (false, 1_000)] {
+        let mut request = HistoryRequest { newest_first, limit, ..of_topic(node, "recorded") };
+        let mut values = Vec::new();
+        loop {
+            let page = page(node, &request).await.unwrap();
+            values.extend(page.values.into_iter().map(|past| (past.index, past.value.unwrap())));
+            let Some(next) = page.next else { break };
+            request.from = Some(HistoryFrom::Command(next));
+        }
+        if newest_first {
+            values.reverse();
+        }
+        assert_eq!(values, expected, "newest first: {newest_first}, limit: {limit}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kept_postings_give_the_same_history_as_a_first_scan() {
+    let mut cluster = TestCluster::new(3, &["n1", "n2", "n3"]);
+    cluster.retention.segment_bytes = 64 << 10;
+    cluster.start_all().await;
+    let mut writer = Writer::open(cluster.node("n1"), 7).await;
+    let mut expected = Vec::new();
+    // Only n1 reads between the writes, so it keeps postings while segments are sealed and the topic is replaced.
+    for round in 0..20 {
+        if round % 8 == 7 {
+            let removal = RemoveTopics { selector: ">recorded".into(), from: None };
+            writer.ask(&Command::RemoveTopics(removal)).await;
+            expected.clear();
+        }
+        expected.extend(write_burst(&mut writer, round * 30..(round + 1) * 30).await);
+        assert_history(cluster.node("n1"), &expected).await;
+    }
+    drop(writer);
+    cluster.settle().await;
+    assert_history(cluster.node("n2"), &expected).await;
+    until("a segment is indexed", || !cluster.node("n1").index().segments().is_empty()).await;
+    assert_history(cluster.node("n1"), &expected).await;
+    cluster.stop_all().await;
+    cluster.start_all().await;
+    cluster.settle().await;
+    assert_history(cluster.node("n1"), &expected).await;
+    cluster.stop_all().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_survives_a_restart_and_the_loss_of_the_index() {
     let mut cluster = TestCluster::new(1, &["n1"]);
@@ -325,27 +413,32 @@ async fn a_page_reads_a_bounded_part_of_the_log() {
     cluster.start_all().await;
     let node = cluster.node("n1").clone();
     let mut writer = Writer::open(&node, 7).await;
-    let topic = writer.add_topic("recorded").await;
-    writer.ask(&update(topic, 1)).await;
     let specification = Specification::plain(TopicType::Binary);
-    for fill in 0..40 {
-        let bytes = Some(vec![fill; 1 << 20].into());
-        let value = TypedValue { value_type: TopicType::Binary, bytes };
-        let (path, specification) = (path("large"), Some(specification.clone()));
-        let constraint = Constraint::unconstrained();
-        writer.ask(&Command::SetTopic(SetTopic { path, specification, constraint, value })).await;
-    }
-    for newest_first in [false, true] {
-        let mut request = HistoryRequest { newest_first, ..of_topic(&node, "recorded") };
-        let (mut pages, mut values) = (0, 0);
-        loop {
-            let page = page(&node, &request).await.unwrap();
-            (pages, values) = (pages + 1, values + page.values.len());
-            let Some(next) = page.next else { break };
-            request.from = Some(HistoryFrom::Command(next));
+    for (name, newest_first) in [("forward", false), ("backward", true)] {
+        let topic = writer.add_topic(name).await;
+        writer.ask(&update(topic, 1)).await;
+        for fill in 0..40 {
+            let bytes = Some(vec![fill; 1 << 20].into());
+            let value = TypedValue { value_type: TopicType::Binary, bytes };
+            let (path, specification) = (path("large"), Some(specification.clone()));
+            let constraint = Constraint::unconstrained();
+            writer
+                .ask(&Command::SetTopic(SetTopic { path, specification, constraint, value }))
+                .await;
         }
-        assert_eq!(values, 1);
-        assert!((3..=6).contains(&pages), "{pages} pages for 40 MiB");
+        // The second reader does not scan the entries again.
+        for expected in [3..=6, 1..=1] {
+            let mut request = HistoryRequest { newest_first, ..of_topic(&node, name) };
+            let (mut pages, mut values) = (0, 0);
+            loop {
+                let page = page(&node, &request).await.unwrap();
+                (pages, values) = (pages + 1, values + page.values.len());
+                let Some(next) = page.next else { break };
+                request.from = Some(HistoryFrom::Command(next));
+            }
+            assert_eq!(values, 1);
+            assert!(expected.contains(&pages), "{pages} pages for 40 MiB");
+        }
     }
     // The other topic was added with a value: back in time from before that there is none.
     let from = Some(HistoryFrom::Command(Index::new(0, 0)));

@@ -181,8 +181,9 @@ impl StateResync {
         }
         rebuilt.received.accept(&self.log_state.catalogue, &self.supervisor).await?;
         let at = self.install(id, rebuilt.replayer).await?;
-        offload(|| self.history.forget_all());
+        // The index comes first, because histories keep what they have learned from it.
         self.index.invalidate("it has rows of a state that diverged");
+        offload(|| self.history.forget_all());
         Ok((at, id))
     }
 

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_storage::index::{
     Index, IndexDamage, IndexLocation, IndexOptions, IndexReport, IndexState, IndexStep,
     IndexWorker, Replay, Replayed,
@@ -194,8 +195,11 @@ impl Driver {
 }
 
 /// The posting key of updates by identifier.
-pub(crate) fn id_key(topic: TopicId) -> Vec<u8> {
-    [b"i", &topic.0.to_be_bytes()[..]].concat()
+pub(crate) fn id_key(topic: TopicId) -> [u8; 9] {
+    let mut key = [b'i'; 9];
+    let [_, id @ ..] = &mut key;
+    *id = topic.0.to_be_bytes();
+    key
 }
 
 /// The posting key of commands that set a topic by its path.
@@ -209,33 +213,36 @@ pub(crate) fn posting_keys(record: &Record, post: &mut dyn FnMut(&[u8], u16)) {
         return;
     }
     for (number, command) in (0..=u16::MAX).zip(commands_of(&record.payload)) {
-        if let Some(topic) = Command::updated_topic(command) {
-            post(&id_key(topic), number);
-            continue;
-        }
-        let Ok(command) = Command::decode(record.payload.slice_ref(command)) else { continue };
-        match command.target() {
-            Target::Path(path, access) if access.value().is_some() => post(&path_key(path), number),
-            Target::Path(path, _) if matches!(command, Command::PatchTopic(_)) => {
-                post(&path_key(path), number)
-            }
-            Target::Copies(changes) => {
-                for change in changes {
-                    if let RemoteChange::Set { path, options, .. } = change
-                        && !options.transient
-                    {
-                        post(&path_key(path), number);
-                    }
+        command_keys(&record.payload, command, |key| post(key, number));
+    }
+}
+
+/// Passes on the posting keys of a command, which is a part of `payload`.
+pub(super) fn command_keys(payload: &Bytes, command: &[u8], mut post: impl FnMut(&[u8])) {
+    if let Some(topic) = Command::updated_topic(command) {
+        post(&id_key(topic));
+        return;
+    }
+    let Ok(command) = Command::decode(payload.slice_ref(command)) else { return };
+    match command.target() {
+        Target::Path(path, access) if access.value().is_some() => post(&path_key(path)),
+        Target::Path(path, _) if matches!(command, Command::PatchTopic(_)) => post(&path_key(path)),
+        Target::Copies(changes) => {
+            for change in changes {
+                if let RemoteChange::Set { path, options, .. } = change
+                    && !options.transient
+                {
+                    post(&path_key(path));
                 }
             }
-            Target::Steps(steps) => {
-                for step in steps.iter().filter(|step| step.value().is_some()) {
-                    post(&path_key(&step.path), number);
-                }
-            }
-            // Updates by identifier were posted above, without decoding.
-            Target::Id(..) | Target::Path(..) | Target::Selector(_) | Target::Nothing => {}
         }
+        Target::Steps(steps) => {
+            for step in steps.iter().filter(|step| step.value().is_some()) {
+                post(&path_key(&step.path));
+            }
+        }
+        // Updates by identifier were posted above, without decoding.
+        Target::Id(..) | Target::Path(..) | Target::Selector(_) | Target::Nothing => {}
     }
 }
 
@@ -361,8 +368,6 @@ mod tests {
     use quorate_storage::index::POSTING_KEY_BYTES_MAX;
     use quorate_storage::{LogOptions, ReadError, Step};
 
-    use bytes::Bytes;
-
     use super::*;
     use quorate_domain::command::entry::{Payload, Proposal};
     use quorate_domain::command::{OpenTopic, PublishWill, SetByPath, Update};
@@ -405,7 +410,10 @@ mod tests {
         let record = Record { kind: RecordKind::Commands, index: 5, term: 1, payload };
         let mut posted = Vec::new();
         posting_keys(&record, &mut |key, number| posted.push((key.to_vec(), number)));
-        assert_eq!(posted, [(id_key(TopicId(7)), 0), (path_key(&path), 2), (path_key(&path), 3)]);
+        assert_eq!(
+            posted,
+            [(id_key(TopicId(7)).to_vec(), 0), (path_key(&path), 2), (path_key(&path), 3)]
+        );
         let blank = Record { kind: RecordKind::Blank, payload: Bytes::new(), ..record };
         posting_keys(&blank, &mut |_, _| panic!("a blank entry sets nothing"));
     }

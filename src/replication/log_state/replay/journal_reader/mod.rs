@@ -30,6 +30,7 @@ use crate::log_state::replay::replayer_pool::{
     Done, Grant, Lease, MACHINES_MAX, Page, ReplayerPool,
 };
 use crate::log_state::replay::topic_history::PAGES_MAX;
+use crate::log_state::replay::topic_history::recent_postings::{RecentPostings, Runs};
 use quorate_domain::command::entry::Payload;
 use quorate_domain::effect::Event;
 use quorate_domain::id::Position;
@@ -79,6 +80,7 @@ pub(crate) struct History {
     pub(super) damage_reports: DamageReports,
     /// Permits for pages of topics' histories.
     pub(super) pages: Arc<Semaphore>,
+    recent_postings: Arc<RecentPostings>,
 }
 
 impl History {
@@ -111,6 +113,7 @@ impl History {
             damage,
             damage_reports,
             pages,
+            recent_postings: Arc::default(),
         }
     }
 
@@ -124,7 +127,14 @@ impl History {
         self.pool.free_idle(now);
         self.derivations.free_idle(now);
         self.transfers.free_idle(now);
+        self.recent_postings.free_idle(now);
         self.journal.free_unused_indexes();
+    }
+
+    /// Where topics were set in the entries that histories have scanned.
+    pub(super) fn recent_runs(&self) -> Arc<Runs> {
+        let budget = self.journal.outline().budget();
+        self.recent_postings.runs(self.generation(), self.clock.now(), &budget)
     }
 
     /// Drops all of them: what they started from may be wrong.

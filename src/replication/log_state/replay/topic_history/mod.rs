@@ -1,9 +1,11 @@
 //! The values that a topic has had, read from the log.
 //!
-//! The index knows where the topic was set in sealed segments; newer entries are scanned. A page
-//! reads a bounded part of the log, whatever was asked for, and says where the next one begins.
+//! The index knows where the topic was set in sealed segments. Newer entries are scanned once, and their postings are kept in
+//! memory. A page reads a bounded part of the log, whatever was asked for, and says where the next one begins.
 
-use std::collections::{BTreeSet, VecDeque};
+pub(super) mod recent_postings;
+
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,8 +13,9 @@ use bytes::Bytes;
 use quorate_storage::index::{Completeness, Index as LogIndex, IndexError, IndexedSegment};
 use quorate_storage::{Log, ReadError, Record, RecordKind};
 
+use self::recent_postings::{Run, Runs};
 use crate::log_state::journal::Read;
-use crate::log_state::replay::indexing::{id_key, path_key, posting_keys};
+use crate::log_state::replay::indexing::{command_keys, id_key, path_key};
 use crate::log_state::replay::journal_reader::History;
 use crate::log_state::replay::publication::options_of;
 use quorate_domain::command::entry::{commands_of, wall_time_of};
@@ -30,6 +33,10 @@ const HISTORY_BYTES: usize = 512 * 1024;
 const READ_BYTES_MAX: usize = 16 << 20;
 /// Bytes of log that are read at once.
 const CHUNK_BYTES: usize = 1 << 20;
+/// Values within so many entries are read together, up to so many bytes. The log finds a single entry by reading up to
+/// 32 KiB before it.
+const NEAR_ENTRIES: u64 = 64;
+const NEAR_BYTES: usize = 64 << 10;
 /// Pages that are read at once, over all sessions of a node.
 pub(super) const PAGES_MAX: usize = 2;
 /// Reads of a page that is begun again because a segment was indexed or purged meanwhile.
@@ -155,9 +162,10 @@ impl History {
             let permit = Arc::clone(&self.pages).acquire_owned().await;
             let permit = permit.expect("the semaphore is never closed");
             let (log, index, request) = (self.log.clone(), index.clone(), request.clone());
+            let runs = self.recent_runs();
             let reading = move || {
                 let _permit = permit;
-                page(&log, &index, &request)
+                page(&log, &index, &runs, &request)
             };
             let found = self.supervisor.blocking("topic history", reading).await;
             self.with_results(found.unwrap_or(Err(HistoryError::NotReady))?, topic).await
@@ -216,9 +224,14 @@ struct LoggedPage {
 }
 
 /// Reads a page of a topic's history. Blocks on the disk.
-fn page(log: &Log, index: &LogIndex, request: &HistoryRequest) -> Result<LoggedPage, HistoryError> {
+fn page(
+    log: &Log,
+    index: &LogIndex,
+    runs: &Runs,
+    request: &HistoryRequest,
+) -> Result<LoggedPage, HistoryError> {
     for _ in 0..ATTEMPTS_MAX {
-        match Reader::new(log, index, request).page() {
+        match Reader::new(log, index, runs, request).page() {
             Err(Stop::Changed) => {}
             Err(Stop::Error(error)) => return Err(error),
             Ok(page) => return Ok(page),
@@ -230,6 +243,7 @@ fn page(log: &Log, index: &LogIndex, request: &HistoryRequest) -> Result<LoggedP
 struct Reader<'a> {
     log: &'a Log,
     index: &'a LogIndex,
+    runs: &'a Runs,
     request: &'a HistoryRequest,
     keys: [Vec<u8>; 2],
     /// One past the last entry.
@@ -239,8 +253,6 @@ struct Reader<'a> {
     patches: BTreeSet<Index>,
     value_bytes: usize,
     read_bytes: usize,
-    /// The entry of the newest value found by the index: it may hold more of them.
-    last_record: Option<Record>,
 }
 
 /// Whether the page may take more.
@@ -252,19 +264,19 @@ enum Filled {
 }
 
 impl<'a> Reader<'a> {
-    fn new(log: &'a Log, index: &'a LogIndex, request: &'a HistoryRequest) -> Self {
+    fn new(log: &'a Log, index: &'a LogIndex, runs: &'a Runs, request: &'a HistoryRequest) -> Self {
         Self {
             log,
             index,
+            runs,
             request,
-            keys: [id_key(request.topic.id), path_key(&request.topic.path)],
+            keys: [id_key(request.topic.id).into(), path_key(&request.topic.path)],
             end: request.last_entry.saturating_add(1),
             limit: request.limit.max(1),
             values: Vec::new(),
             patches: BTreeSet::new(),
             value_bytes: 0,
             read_bytes: 0,
-            last_record: None,
         }
     }
 
@@ -329,34 +341,22 @@ impl<'a> Reader<'a> {
     }
 
     fn forward(&mut self, from: Index) -> Result<Filled, Stop> {
-        let (segments, unindexed) = segments_from(self.index.segments(), from.entry());
-        let mut last = None;
+        let (segments, mut next) = segments_from(self.index.segments(), from.entry());
+        let mut wanted = from..Index::new(self.end, 0);
         for segment in segments {
-            for index in self.positions(&segment)? {
-                // Segments may share entries, after a truncation.
-                if index < from || last.is_some_and(|last| index <= last) {
-                    continue;
-                }
-                last = Some(index);
-                let value = self.value_at(index)?;
-                if let Filled::Before(index) = self.take(value) {
-                    return Ok(Filled::Before(index));
-                }
+            if let Filled::Before(index) = self.take_all(self.in_segment(&segment)?, &mut wanted)? {
+                return Ok(Filled::Before(index));
             }
         }
-        let mut next = unindexed;
         while next < self.end {
-            let records = self.log.read(next..self.end, CHUNK_BYTES)?;
-            let end = records.last().map_or(self.end, |last| last.index + 1);
-            for value in self.values_in(&records, next..end)? {
-                if value.index < from {
-                    continue;
-                }
-                if let Filled::Before(index) = self.take(value) {
-                    return Ok(Filled::Before(index));
-                }
+            let run = match self.runs.at(next) {
+                Ok(run) => run,
+                Err(gap) => self.scan(next..gap.end.min(self.end), CHUNK_BYTES)?,
+            };
+            if let Filled::Before(index) = self.take_all(self.in_run(&run), &mut wanted)? {
+                return Ok(Filled::Before(index));
             }
-            next = end;
+            next = run.entries.end;
             if self.read_bytes >= READ_BYTES_MAX && next < self.end {
                 return Ok(Filled::Before(Index::new(next, 0)));
             }
@@ -367,38 +367,87 @@ impl<'a> Reader<'a> {
     /// From `from` down to `oldest`.
     fn backward(&mut self, oldest: Index, from: Index) -> Result<Filled, Stop> {
         let (segments, unindexed) = segments_from(self.index.segments(), oldest.entry());
+        let mut wanted = oldest..Index(from.0.saturating_add(1)).min(Index::new(self.end, 0));
         let mut end = self.end.min(from.entry().saturating_add(1));
         let mut count = self.entries_per_chunk();
         while end > unindexed {
-            let start = end.saturating_sub(count).max(unindexed);
-            let Some(values) = self.chunk(start..end)? else {
+            let run = match self.runs.at(end - 1) {
+                Ok(run) => run,
+                Err(gap) => {
+                    let start = end.saturating_sub(count).max(unindexed).max(gap.start);
+                    self.scan(start..end, 4 * CHUNK_BYTES)?
+                }
+            };
+            if run.entries.end < end {
                 // Larger entries than usual.
                 count = (count / 2).max(1);
                 continue;
-            };
-            for value in values.into_iter().rev() {
-                if value.index > from || value.index < oldest {
-                    continue;
-                }
-                if let Filled::Before(index) = self.take(value) {
-                    return Ok(Filled::Before(index));
-                }
             }
-            end = start;
+            if let Filled::Before(index) = self.take_all(self.in_run(&run), &mut wanted)? {
+                return Ok(Filled::Before(index));
+            }
+            end = run.entries.start;
             if self.read_bytes >= READ_BYTES_MAX && end > oldest.entry() {
                 return Ok(Filled::Before(Index::new(end - 1, u16::MAX)));
             }
         }
-        let mut last = None;
         for segment in segments.into_iter().rev() {
-            for index in self.positions(&segment)?.into_iter().rev() {
-                let is_known = last.is_some_and(|last| index >= last) || index.entry() >= unindexed;
-                if index > from || index < oldest || is_known {
-                    continue;
-                }
-                last = Some(index);
-                let value = self.value_at(index)?;
-                if let Filled::Before(index) = self.take(value) {
+            if let Filled::Before(index) = self.take_all(self.in_segment(&segment)?, &mut wanted)? {
+                return Ok(Filled::Before(index));
+            }
+        }
+        Ok(Filled::No)
+    }
+
+    /// Adds the values of the wanted positions until the page is full, and narrows `wanted` to what follows them. Segments may
+    /// share entries with runs, and with each other after a truncation.
+    fn take_all(
+        &mut self,
+        mut positions: Vec<Index>,
+        wanted: &mut Range<Index>,
+    ) -> Result<Filled, Stop> {
+        positions.retain(|index| wanted.contains(index));
+        positions.sort_unstable();
+        positions.dedup();
+        if self.request.newest_first {
+            positions.reverse();
+        }
+        match positions.last() {
+            Some(last) if self.request.newest_first => wanted.end = *last,
+            Some(last) => wanted.start = Index(last.0 + 1),
+            None => {}
+        }
+        let are_near = |a: &Index, b: &Index| a.entry() / NEAR_ENTRIES == b.entry() / NEAR_ENTRIES;
+        // One value more than the limit shows where the next page begins.
+        let pages = positions.chunks(self.limit.saturating_add(1));
+        for near in pages.flat_map(|page| page.chunk_by(are_near)) {
+            if let Filled::Before(index) = self.take_near(near)? {
+                return Ok(Filled::Before(index));
+            }
+        }
+        Ok(Filled::No)
+    }
+
+    /// Adds the values of positions in neighbouring entries, until the page is full.
+    fn take_near(&mut self, positions: &[Index]) -> Result<Filled, Stop> {
+        let (Some(first), Some(last)) = (positions.iter().min(), positions.iter().max()) else {
+            return Ok(Filled::No);
+        };
+        let records = self.read(first.entry()..last.entry() + 1, NEAR_BYTES)?;
+        for in_entry in positions.chunk_by(|a, b| a.entry() == b.entry()) {
+            let Some(last) = in_entry.iter().max() else { continue };
+            let entry = last.entry();
+            let record = match records.iter().find(|record| record.index == entry) {
+                Some(record) => record.clone(),
+                None => self.read(entry..entry + 1, 1)?.pop().ok_or(Stop::Changed)?,
+            };
+            let count = usize::from(last.offset()) + 1;
+            let commands: Vec<&[u8]> = commands_of(&record.payload).take(count).collect();
+            for index in in_entry {
+                if let Some(command) = commands.get(usize::from(index.offset()))
+                    && let Some(value) = self.value_in(&record, command, *index)
+                    && let Filled::Before(index) = self.take(value)
+                {
                     return Ok(Filled::Before(index));
                 }
             }
@@ -420,91 +469,53 @@ impl<'a> Reader<'a> {
         Filled::No
     }
 
-    /// Where the topic was set in an indexed segment, in the order of the log.
-    fn positions(&self, segment: &IndexedSegment) -> Result<Vec<Index>, Stop> {
+    /// Where the topic was set in an indexed segment.
+    fn in_segment(&self, segment: &IndexedSegment) -> Result<Vec<Index>, Stop> {
         let mut positions = Vec::new();
         for key in &self.keys {
-            positions.extend(self.index.postings(segment.id, key)?);
+            positions.extend(self.index.postings(segment.id, key)?.into_iter().map(Index));
         }
-        positions.sort_unstable();
-        positions.dedup();
-        Ok(positions.into_iter().map(Index).filter(|index| index.entry() < self.end).collect())
+        Ok(positions)
     }
 
-    fn value_at(&mut self, index: Index) -> Result<PastValue, Stop> {
-        let entry = index.entry();
-        let record = match self.last_record.take().filter(|record| record.index == entry) {
-            Some(record) => record,
-            None => {
-                let records = self.log.read(entry..entry + 1, 1)?;
-                let record = records.into_iter().next().ok_or(Stop::Changed)?;
-                self.read_bytes += record.payload.len();
-                record
-            }
-        };
-        let command = commands_of(&record.payload).nth(usize::from(index.offset()));
-        let value = command.and_then(|it| self.value_in(record.payload.slice_ref(it), index));
-        let (value, headers) = value.unwrap_or_default();
-        let wall_time_ms = wall_ms_of(&record);
-        self.last_record = Some(record);
-        Ok(PastValue { index, wall_time_ms, value, headers })
+    /// Where the topic may have been set in a run.
+    fn in_run(&self, run: &Run) -> Vec<Index> {
+        self.keys.iter().flat_map(|key| run.positions(key)).collect()
     }
 
-    /// As [`value_of`], for the command at `index`. A patch is noted for later.
-    fn value_in(&mut self, command: Bytes, index: Index) -> Option<(Option<Bytes>, Headers)> {
-        let command = Command::decode(command).ok()?;
-        if matches!(command, Command::PatchTopic(_)) {
+    /// The value of the command at `index`; none if the command is for another topic. A patch is noted for later.
+    fn value_in(&mut self, record: &Record, command: &[u8], index: Index) -> Option<PastValue> {
+        let mut is_of_topic = false;
+        command_keys(&record.payload, command, |key| {
+            is_of_topic |= self.keys.iter().any(|own| own == key);
+        });
+        if !is_of_topic {
+            return None;
+        }
+        let command = Command::decode(record.payload.slice_ref(command)).ok();
+        if matches!(command, Some(Command::PatchTopic(_))) {
             self.patches.insert(index);
         }
-        value_of(&command, &self.request.topic)
+        let value = command.and_then(|command| value_of(&command, &self.request.topic));
+        let (value, headers) = value.unwrap_or_default();
+        Some(PastValue { index, wall_time_ms: wall_ms_of(record), value, headers })
     }
 
-    /// The values that the topic was set to by these records, which are the entries of a range that
-    /// is not indexed.
-    fn values_in(
-        &mut self,
-        records: &[Record],
-        entries: Range<u64>,
-    ) -> Result<Vec<PastValue>, Stop> {
-        let ineffective = self.index.ineffective(entries).ok_or(Stop::Changed)?;
-        let mut values = Vec::new();
-        for record in records {
-            self.read_bytes += record.payload.len();
-            let mut numbers = Vec::new();
-            posting_keys(record, &mut |key, number| {
-                let is_of_topic = self.keys.iter().any(|own| own == key);
-                if is_of_topic && !ineffective.contains(record.index, number) {
-                    numbers.push(number);
-                }
-            });
-            let mut numbers = VecDeque::from(numbers);
-            for (number, command) in (0..=u16::MAX).zip(commands_of(&record.payload)) {
-                if numbers.front() == Some(&number) {
-                    numbers.pop_front();
-                    let command = record.payload.slice_ref(command);
-                    let index = Index::new(record.index, number);
-                    let (value, headers) = self.value_in(command, index).unwrap_or_default();
-                    values.push(PastValue {
-                        index,
-                        wall_time_ms: wall_ms_of(record),
-                        value,
-                        headers,
-                    });
-                }
-            }
-        }
-        Ok(values)
+    /// Makes and keeps a run of entries that are not indexed. It ends early if they exceed `bytes_max`.
+    fn scan(&mut self, entries: Range<u64>, bytes_max: usize) -> Result<Arc<Run>, Stop> {
+        let records = self.read(entries.clone(), bytes_max)?;
+        let entries = entries.start..records.last().ok_or(Stop::Changed)?.index + 1;
+        let ineffective = self.index.ineffective(entries.clone()).ok_or(Stop::Changed)?;
+        let run = Arc::new(Run::of(entries, &records, &ineffective));
+        self.runs.keep(&run);
+        Ok(run)
     }
 
-    /// As [`Self::values_in`], for a whole range; none if it is too long to be read at once.
-    fn chunk(&mut self, entries: Range<u64>) -> Result<Option<Vec<PastValue>>, Stop> {
-        let records = self.log.read(entries.clone(), 4 * CHUNK_BYTES)?;
-        let end = records.last().map_or(entries.end, |last| last.index + 1);
-        if end < entries.end {
-            self.read_bytes += 4 * CHUNK_BYTES;
-            return Ok(None);
-        }
-        self.values_in(&records, entries).map(Some)
+    /// As [`Log::read`], and counts the bytes for the page.
+    fn read(&mut self, entries: Range<u64>, bytes_max: usize) -> Result<Vec<Record>, Stop> {
+        let records = self.log.read(entries, bytes_max)?;
+        self.read_bytes += records.iter().map(|record| record.payload.len()).sum::<usize>();
+        Ok(records)
     }
 
     /// Entries in about a chunk, by the average of the newest segments.
