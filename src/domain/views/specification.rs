@@ -228,6 +228,11 @@ impl ViewSpecification {
             && self.insertions.is_empty()
     }
 
+    /// Each value of a source goes at once to one reference topic, which is always the same.
+    pub(super) fn forwards_all(&self) -> bool {
+        self.is_by_path() && self.options.delay_ms.is_none() && self.options.throttle.is_none()
+    }
+
     /// The type of the reference topics of such a source.
     pub(super) fn type_for(&self, source: TopicType) -> TopicType {
         self.options.topic_type.unwrap_or(source)

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::{Derivation, PUBLISHED_PER_WORK, is_kept, is_queued, note};
 use crate::effect::Effect;
+use crate::id::TopicId;
 use crate::limits::VIEW_EXPANDED_MAX;
 use crate::security::permission::PathPermission;
 use crate::topic::headers::Headers;
@@ -20,6 +21,7 @@ use crate::views::timing::Reading;
 
 impl Derivation<'_, '_> {
     /// Changes the reference topics of a source to those of its reading, or as the reason says why there are none.
+    /// Returns the last one that has stayed and follows the value.
     pub(super) fn replace(
         &mut self,
         number: u64,
@@ -27,11 +29,10 @@ impl Derivation<'_, '_> {
         former: Option<Outputs>,
         reading: Result<&Reading, &Missing>,
         occasion: Occasion,
-    ) {
-        let Some(put) = self.views.get(number).map(|view| view.definition.put) else { return };
+    ) -> Option<TopicId> {
+        let put = self.views.get(number)?.definition.put;
         let former_depth = former.as_ref().map(|former| former.depth);
-        let depth = reading.ok().map(|reading| reading.depth).or(former_depth);
-        let Some(depth) = depth else { return };
+        let depth = reading.ok().map(|reading| reading.depth).or(former_depth)?;
         let mapped: &[Mapped] = match reading {
             Ok(reading) => &reading.topics,
             Err(_) => &[],
@@ -54,11 +55,12 @@ impl Derivation<'_, '_> {
             }
         }
         let claim = Claim { depth, view: number, source: source.clone() };
+        let mut refreshed = None;
         for (reading, mapped) in
             reading.into_iter().flat_map(|it| it.topics.iter().map(move |one| (it, one)))
         {
             if stayed.contains(&mapped.path) {
-                self.refresh(&claim, reading, mapped, occasion);
+                refreshed = self.refresh(&claim, reading, mapped, occasion);
             } else if kept.len() >= VIEW_EXPANDED_MAX {
                 // The others of this source are left out.
                 break;
@@ -78,6 +80,7 @@ impl Derivation<'_, '_> {
             let outputs = Some(outputs).filter(|outputs| !outputs.paths.is_empty());
             self.views.set_outputs(number, source, outputs);
         }
+        refreshed
     }
 
     /// Whether a view may want one more path. It does not if the state has no room for the topic, which it would count
@@ -202,19 +205,27 @@ impl Derivation<'_, '_> {
         }
     }
 
-    /// Sets the value of a path that the view wanted before, if it has it.
-    fn refresh(&mut self, claim: &Claim, reading: &Reading, mapped: &Mapped, occasion: Occasion) {
+    /// Sets the value of a path that the view wanted before, if it has it. Returns the topic if it was there and follows
+    /// the value.
+    fn refresh(
+        &mut self,
+        claim: &Claim,
+        reading: &Reading,
+        mapped: &Mapped,
+        occasion: Occasion,
+    ) -> Option<TopicId> {
         if self.views.holder(&mapped.path) != Some(claim) {
-            return;
+            return None;
         }
         let Some(topic) = self.topics.at(&mapped.path) else {
-            return self.create(claim.view, reading, mapped);
+            self.create(claim.view, reading, mapped);
+            return None;
         };
         let info = Arc::clone(topic.info());
         if !info.is_reference() {
-            return;
+            return None;
         }
-        let Some(view) = self.views.get(claim.view) else { return };
+        let view = self.views.get(claim.view)?;
         let definition = &view.definition;
         let reference = || definition.specification.reference(&reading.source);
         let is_other = occasion.is_new && reference() != *info.specification;
@@ -228,20 +239,22 @@ impl Derivation<'_, '_> {
         let is_passed = since.is_some_and(|since| topic.version() >= since)
             || self.awaits_stored_value(claim.view, &claim.source);
         if !is_other && is_passed {
-            return;
+            return None;
         }
         // Nothing but another topic has no value again.
         let is_emptied =
             mapped.value.is_none() && topic.value().is_some() && !topic.topic_type().allows_null();
         if is_emptied || is_other {
             self.withdraw(&mapped.path);
-            return self.create(claim.view, reading, mapped);
+            self.create(claim.view, reading, mapped);
+            return None;
         }
         // What is not kept would be published twice.
         let is_published = occasion.has_value || !info.specification.dont_retain_value();
         if is_published && self.has_room_for(claim.view, &mapped.path, mapped.value.as_ref()) {
             self.set(&info, mapped.value.clone(), &reading.headers);
         }
+        Some(info.id)
     }
 
     /// Publishes the value of a reference topic if it is another one.

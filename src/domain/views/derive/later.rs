@@ -90,9 +90,9 @@ impl Derivation<'_, '_> {
         match reading.topics.iter().all(|mapped| may(&mapped.path)) {
             true => self.replace(number, source, outputs, Ok(&reading), Occasion::NEW),
             false => {
-                self.replace(number, source, outputs, Err(&Missing::Unreadable), Occasion::NEW);
+                self.replace(number, source, outputs, Err(&Missing::Unreadable), Occasion::NEW)
             }
-        }
+        };
     }
 
     /// Makes the changes that are due.

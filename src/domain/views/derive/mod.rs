@@ -10,13 +10,14 @@
 
 mod claims;
 mod later;
+mod links;
 mod passing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::map::{Look, Missing, Source, SourceValue, Work};
-use super::table::{Occasion, PassedValue, Postponed, View, ViewTable, comparisons};
+use super::table::{Link, Occasion, PassedValue, Postponed, View, ViewTable, comparisons};
 use super::timing::Reading;
 use crate::context::{Context, Effects};
 use crate::effect::Effect;
@@ -228,13 +229,32 @@ impl Derivation<'_, '_> {
             false => 1 + comparisons.min(few) + comparisons / UPDATES_PER_SEARCH,
         });
         let topic = self.topics.at(path).map(|topic| topic.info().id);
-        let views = self.selecting(path, topic, from, usize::MAX);
-        for (done, number) in views.into_iter().enumerate() {
+        let updated = topic.filter(|_| {
+            occasion == Occasion::VALUE
+                && self.views.selectors.slow_candidates(path, from, self.context.work()).is_none()
+        });
+        let known = updated.and_then(|source| self.views.links_of(source));
+        let mut links: Vec<Link> = match &known {
+            Some(known) => known.iter().filter(|link| link.view >= from).copied().collect(),
+            None => {
+                let views = self.selecting(path, topic, from, usize::MAX).into_iter();
+                views.map(|view| Link { view, reference: None }).collect()
+            }
+        };
+        for (done, link) in links.iter_mut().enumerate() {
             // One at least, so that there is an end.
             if self.work == 0 && done > 0 {
-                return Some(number);
+                return Some(link.view);
             }
-            self.evaluate(number, path, topic, occasion);
+            if updated.and_then(|source| self.follow_link(source, *link)).is_none() {
+                link.reference = self.evaluate(link.view, path, topic, occasion);
+            }
+        }
+        if let Some(source) = updated
+            && from == 0
+            && known.as_deref() != Some(links.as_slice())
+        {
+            self.views.link(source, &links);
         }
         None
     }
@@ -257,25 +277,26 @@ impl Derivation<'_, '_> {
     }
 
     /// Compares what a view makes of a source with what it has made of it. A topic that is known is not searched for.
+    /// Returns the reference topic to which later values of the source can go through a [`Link`].
     fn evaluate(
         &mut self,
         number: u64,
         source: &TopicPath,
         known: Option<TopicId>,
         occasion: Occasion,
-    ) {
-        let Some(view) = self.views.get(number) else { return };
+    ) -> Option<TopicId> {
+        let view = self.views.get(number)?;
         let definition = Arc::clone(&view.definition);
         let specification = &definition.specification;
         let mut former = view.outputs_of(source).cloned();
         self.compare(comparisons(specification.selector()));
         if !occasion.is_new && specification.options.throttle.is_some() {
             if !self.admit(number, source, true) {
-                return;
+                return None;
             }
             former = self.views.get(number).and_then(|view| view.sources.get(source)).cloned();
         }
-        let Some(view) = self.views.get(number) else { return };
+        let view = self.views.get(number)?;
         let work = Work::within(self.context.work());
         let topic = known.and_then(|id| self.topics.get(id)).or_else(|| self.topics.at(source));
         let compared = comparison_work(specification.selector(), source, self.context.work());
@@ -290,15 +311,18 @@ impl Derivation<'_, '_> {
             reading.headers = Headers::none();
             reading.topics.iter_mut().for_each(|mapped| mapped.value = None);
         }
-        self.spend(
-            1 + work.done() / BYTES_PER_WORK + compared.unwrap_or(0) / COMMAND_WORK_PER_WORK,
-        );
-        match specification.options.delay_ms {
-            Some(delay_ms) => {
-                self.delay(&definition, source, former, reading, delay_ms, occasion);
-            }
-            None => self.replace(number, source, former, reading.as_ref(), occasion),
+        self.spend_on_reading(&work, compared.unwrap_or(0));
+        if let Some(delay_ms) = specification.options.delay_ms {
+            self.delay(&definition, source, former, reading, delay_ms, occasion);
+            return None;
         }
+        let refreshed = self.replace(number, source, former, reading.as_ref(), occasion);
+        refreshed.filter(|_| specification.forwards_all())
+    }
+
+    /// Counts what a view has done to read one source, and to compare its selector with the path.
+    fn spend_on_reading(&mut self, work: &Work, compared: usize) {
+        self.spend(1 + work.done() / BYTES_PER_WORK + compared / COMMAND_WORK_PER_WORK);
     }
 
     fn spend(&mut self, work: usize) {

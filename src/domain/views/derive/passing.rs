@@ -41,11 +41,7 @@ impl Derivation<'_, '_> {
     /// Whether a view gets the stored value of a source from the queue, and so must not copy it from the topic yet. A view with a
     /// throttle skips transient values anyway, so its stored values do not wait for them.
     pub(super) fn awaits_stored_value(&self, number: u64, source: &TopicPath) -> bool {
-        let forwards_all = |view: &View| {
-            let specification = &view.definition.specification;
-            let options = &specification.options;
-            specification.is_by_path() && options.delay_ms.is_none() && options.throttle.is_none()
-        };
+        let forwards_all = |view: &View| view.definition.specification.forwards_all();
         let is_queued = |topic: &TopicInfo| {
             is_kept(topic, false) && self.views.has_queued_update(topic, number)
         };

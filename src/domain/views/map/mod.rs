@@ -17,6 +17,7 @@ pub use self::json_patch::{JsonPatch, PatchFailure};
 use self::paths::{Branch, branches};
 use super::specification::ViewSpecification;
 use crate::limits;
+use crate::topic::info::TopicInfo;
 use crate::topic::json;
 use crate::topic::path::TopicPath;
 use crate::topic::specification::TopicType;
@@ -270,6 +271,23 @@ impl ViewSpecification {
             Some(missing) if found.is_empty() => Err(missing),
             _ => Ok(found),
         }
+    }
+
+    /// The value that [`Self::map`] gives the one reference topic of a view whose paths do not depend on values, with the same
+    /// work. None: `map` finds out why there is no value.
+    pub(super) fn value_by_path(
+        &self,
+        source: &TopicInfo,
+        bytes: &Bytes,
+        work: &Work,
+    ) -> Option<Bytes> {
+        if !self.reads_json() {
+            let topic_type = source.specification.topic_type();
+            return self.plain_value(topic_type, SourceValue::Bytes(bytes), work).ok()?;
+        }
+        let text = std::str::from_utf8(bytes).ok()?;
+        work.add(text.len()).ok()?;
+        self.json_value(&source.path, bytes, text, &|_| None, work).ok()?
     }
 
     /// The value of the reference topics of a view that does not change the paths by values.

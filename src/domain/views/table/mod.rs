@@ -3,6 +3,7 @@
 mod claims;
 mod items;
 mod later;
+mod links;
 mod passing;
 mod restore;
 mod room;
@@ -14,6 +15,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+pub(super) use self::links::Link;
+use self::links::Links;
 pub(crate) use self::passing::{PassedValue, Passing, Turn};
 use self::selectors::ViewSelectors;
 pub(super) use self::selectors::comparisons;
@@ -139,6 +142,7 @@ pub struct ViewTable {
     /// Without those of views that are being removed.
     pub(super) selectors: ViewSelectors,
     claims: OrdMap<TopicPath, Contest>,
+    links: Links,
     backlog: OrdMap<(u8, TopicPath), Postponed>,
     /// Changes that are due at a log time, in the order in which they came.
     waiting: OrdMap<(u64, u64), Waiting>,
@@ -399,6 +403,7 @@ impl ViewTable {
     /// Adds a view with what is recorded of it, but for its claims.
     pub(crate) fn insert(&mut self, view: View) {
         let number = view.definition.number;
+        self.links = Links::default();
         self.sum.add(view.item());
         self.bytes += bytes_of(&view.definition);
         if !view.is_leaving() {
@@ -414,6 +419,7 @@ impl ViewTable {
     /// Takes a view out, with what is recorded of it, but for its claims.
     fn take(&mut self, number: u64) -> Option<View> {
         let view = self.views.remove(&number)?;
+        self.links = Links::default();
         self.sum.remove(view.item());
         self.bytes -= bytes_of(&view.definition);
         self.unfinished.remove(&number);
@@ -504,6 +510,7 @@ impl ViewTable {
         for (number, rights) in changed {
             let Some(view) = self.views.get_mut(&number) else { continue };
             view.rights = rights;
+            self.links = Links::default();
             if !view.is_leaving() {
                 self.set_progress(number, Progress::Sources(None), false);
             }

@@ -110,6 +110,7 @@ impl ViewTable {
             }
         }
         self.check_passing()?;
+        self.check_links(topics)?;
         self.selectors.check(topics)?;
         let claims: usize = self.claims.values().map(|contest| 1 + contest.others.len()).sum();
         match claims == wanted && wanted == self.references {

@@ -327,7 +327,7 @@ fn list_bytes(views: &[u64]) -> usize {
 
 /// A path and those above it, the root first.
 fn beginnings(path: &str) -> impl Iterator<Item = &str> {
-    let slashes = path.match_indices('/').map(|(at, _)| at);
+    let slashes = path.bytes().enumerate().filter_map(|(at, byte)| (byte == b'/').then_some(at));
     let ends = std::iter::once(0).chain(slashes).chain(std::iter::once(path.len()));
     ends.filter_map(|end| path.get(..end))
 }
