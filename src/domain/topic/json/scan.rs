@@ -255,8 +255,7 @@ impl<'a> Scan<'a> {
         let bytes = self.text.as_bytes();
         loop {
             let rest = bytes.get(self.at..).unwrap_or(&[]);
-            let plain = rest.iter().position(|byte| matches!(byte, 0..0x20 | b'"' | b'\\'));
-            self.at += plain.unwrap_or(rest.len());
+            self.at += plain_bytes(rest);
             match self.peek() {
                 Some(b'"') => break,
                 Some(b'\\') => self.escape()?,
@@ -302,5 +301,42 @@ impl<'a> Scan<'a> {
             self.at += 1;
         }
         Ok(unit)
+    }
+}
+
+/// The number of bytes before the first quote, backslash or control character.
+fn plain_bytes(bytes: &[u8]) -> usize {
+    const ONES: u64 = u64::MAX / 0xff;
+    // The top bit is set in the first byte that is below the limit, and in none before it.
+    let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & (ONES << 7);
+    let equal = |word: u64, byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+    let (words, rest) = bytes.as_chunks::<8>();
+    for (at, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        let found = below(word, 0x20) | equal(word, b'"') | equal(word, b'\\');
+        if found != 0 {
+            return at * 8 + found.trailing_zeros() as usize / 8;
+        }
+    }
+    let plain = rest.iter().position(|byte| matches!(byte, 0..0x20 | b'"' | b'\\'));
+    words.len() * 8 + plain.unwrap_or(rest.len())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_plain_part_of_a_string_ends_at_the_first_special_byte() {
+        for filler in [b' ', b'!', b'#', b']', 0x80, 0xa2, 0xdc, 0xff] {
+            for (byte, at) in (0..=u8::MAX).flat_map(|byte| (0..19).map(move |at| (byte, at))) {
+                let mut bytes = [filler; 19];
+                bytes[at] = byte;
+                let is_special = byte < 0x20 || byte == b'"' || byte == b'\\';
+                assert_eq!(
+                    super::plain_bytes(&bytes),
+                    if is_special { at } else { 19 },
+                    "{bytes:?}"
+                );
+            }
+        }
     }
 }
