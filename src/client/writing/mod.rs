@@ -395,10 +395,24 @@ impl Client {
         is_local: bool,
         select_for: Option<u64>,
     ) -> Result<Pending, RequestError> {
-        let shared = self.shared();
         let (sender, answer) = oneshot::channel();
+        let request =
+            self.write_frame_for(frame, weight, is_local, select_for, Waiter::One(sender))?;
+        Ok(Pending { request, waited: Duration::ZERO, answer })
+    }
+
+    /// As [`write_frame`](Self::write_frame), for any receiver of the answer. Returns the request number.
+    fn write_frame_for(
+        &self,
+        frame: &[u8],
+        weight: u32,
+        is_local: bool,
+        select_for: Option<u64>,
+        waiter: Waiter,
+    ) -> Result<u64, RequestError> {
+        let shared = self.shared();
         let begun = shared.deliveries().begun();
-        let request = shared.write(weight, |outbox| {
+        shared.write(weight, |outbox| {
             let write = |buffer: &mut BytesMut, request| {
                 // The frame was written with number 0: only the number differs.
                 put_frame(buffer, kind::COMMAND, |body| {
@@ -407,15 +421,14 @@ impl Client {
                 });
             };
             let request = match is_local {
-                true => outbox.local_command(weight, Waiter::One(sender), write),
-                false => outbox.command(weight, Waiter::One(sender), write),
+                true => outbox.local_command(weight, waiter, write),
+                false => outbox.command(weight, waiter, write),
             }?;
             if let Some(stream) = select_for {
                 outbox.select_sent(request, stream, begun);
             }
             Ok(request)
-        })?;
-        Ok(Pending { request, waited: Duration::ZERO, answer })
+        })
     }
 
     /// Checks a value's size; returns the places of the window that its update takes.

@@ -4,12 +4,17 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
+use super::IfMissing;
 use crate::Client;
 use crate::completion::{Acknowledgement, Collector, Waiter};
 use crate::error::RequestError;
 use crate::value::Value;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::specification::Specification;
 use quorate_model::topic::update_options::UpdateOptions;
+use quorate_protocol::command::ClientCommand;
 use quorate_protocol::record::Target;
+use quorate_protocol::topic::WireAddition;
 
 /// Sends updates. Their acknowledgements arrive at the [`Acknowledgements`] that was created with the publisher.
 #[derive(Debug)]
@@ -108,6 +113,44 @@ impl Publisher {
         Ok(request)
     }
 
+    /// Sends an update like [`send`](Self::send) that adds a missing topic, with the type of the value and the properties of
+    /// `specification`. An existing topic is only updated.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`send`](Self::send).
+    #[doc(hidden)]
+    pub async fn send_or_add(
+        &mut self,
+        path: &TopicPath,
+        specification: &Specification,
+        value: Value<'_>,
+        tag: u64,
+    ) -> Result<u64, RequestError> {
+        let (client, properties) = (&self.client, specification.requested_properties());
+        let weight = client.admit_value(&value)?;
+        let Ok(own) = self.window.acquire().await else { return Err(client.shared().over()) };
+        let waiter = Waiter::Collector(Arc::clone(&self.collector), tag);
+        // An update record is cheaper than a command, but cannot carry properties.
+        let request = if properties.is_empty() {
+            client.shared().place(weight).await?;
+            let (target, options) = (Target::Path(path.clone()), UpdateOptions::default());
+            client.write_update(&target, IfMissing::Add, &value, &options, weight, waiter)?
+        } else {
+            let (frame, weight) = client.frame_of(&ClientCommand::SetTopic {
+                path: path.as_str().to_owned(),
+                specification: None,
+                constraint: Vec::new(),
+                value: value.to_wire(),
+                add: Some(WireAddition { properties }),
+            })?;
+            client.shared().place(weight).await?;
+            let is_local = !client.shared().replicated.contains(path);
+            client.write_frame_for(&frame, weight, is_local, None, waiter)?
+        };
+        own.forget();
+        Ok(request)
+    }
+
     /// Writes an update for which there is room in both windows.
     fn write(
         &self,
@@ -118,7 +161,7 @@ impl Publisher {
         tag: u64,
     ) -> Result<u64, RequestError> {
         let waiter = Waiter::Collector(Arc::clone(&self.collector), tag);
-        self.client.write_update(target, super::IfMissing::Refuse, value, options, weight, waiter)
+        self.client.write_update(target, IfMissing::Refuse, value, options, weight, waiter)
     }
 
     /// Sends an update like [`send`](Self::send), but never waits.

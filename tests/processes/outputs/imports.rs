@@ -479,3 +479,46 @@ timeout 30 quorate topics load $DIR/pipe || echo "exit code $?"
     let output = run(&cluster, script);
     assert!(output.contains("exit code 1\n"), "{output}");
 }
+
+/// After its first 1,000 topics, a load adds a topic and sets its value with one command.
+#[test]
+fn a_large_load_keeps_its_order_over_new_existing_and_derived_topics() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    let script = r#"
+quorate topics set source/x 0 --add json
+quorate views put copy 'map ?source// to a/derived/<path(1)>'
+quorate topics add a/existing json --property PRIORITY=high
+quorate topics set number 1 --add int64
+for number in $(seq 1000); do echo "{\"topic\":\"fill/$number\",\"value\":0}"; done >$DIR/fill
+line() { echo "{\"topic\":\"$1\",\"value\":$2}"; }
+{ cat $DIR/fill; line a/new 1; line a/existing 2; line a/derived/x 3; line a/new 4; line a/last 5; } >$DIR/lines
+{ cat $DIR/fill; line b/new 1; line number '"one"'; } >$DIR/refused
+"#;
+    run(&cluster, script);
+    let report = run(&cluster, "quorate topics load --json $DIR/lines");
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!((&report["acknowledged"], &report["topics"]), (&json!(1_005), &json!(1_004)));
+
+    let listed = run(&cluster, "quorate topics list --json --values '?a//'");
+    let mut loaded: Vec<Value> =
+        listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let index = |topic: &Value, field: &str| {
+        let numbers = topic[field].as_str().unwrap().split('.');
+        numbers.map(|number| number.parse().unwrap()).collect::<Vec<u64>>()
+    };
+    loaded.sort_by_key(|topic| index(topic, "version"));
+    let shown = loaded.iter().map(|topic| json!([topic["value"], topic["properties"]]));
+    let (off, high) = (json!({"CONFLATION": "off"}), json!({"PRIORITY": "high"}));
+    assert_eq!(
+        shown.collect::<Vec<_>>(),
+        [json!([2, high]), json!([3, off]), json!([4, off]), json!([5, off])]
+    );
+    let (before, last) = (index(&loaded[2], "version"), index(&loaded[3], "version"));
+    assert!(last[0] > before[0] || last[1] == before[1] + 1, "an addition came in between");
+
+    let refused = run(&cluster, "! quorate topics load --conflation conflate $DIR/refused 2>&1");
+    assert!(refused.contains("line 1002: the update of number, which exists with"), "{refused}");
+    assert!(refused.contains("continue at line 1002"), "{refused}");
+    assert_eq!(run(&cluster, "quorate topics get b/new"), "1\n");
+}

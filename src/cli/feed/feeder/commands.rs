@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::Context as _;
 
-use super::{Feeder, Sent, value_of};
+use super::{Feeder, IfMissing, Sent, specification_of, value_of};
 use crate::feed::backlog::Ordinal;
 use crate::feed::findings::Subject;
 use crate::feed::{Change, Update};
@@ -18,7 +18,6 @@ use quorate_domain::removal::RemovalPolicy;
 use quorate_domain::removal::imported::borrowed_rights;
 use quorate_domain::topic::json::export::SeriesEnd;
 use quorate_domain::topic::path::TopicPath;
-use quorate_domain::topic::specification::Specification;
 
 /// A topic for which an addition has been sent, or skipped.
 pub(super) struct Known {
@@ -30,6 +29,16 @@ pub(super) struct Known {
     pub(super) is_skipped: bool,
     /// Of the properties in its first line.
     fingerprint: Option<u64>,
+}
+
+impl Known {
+    /// Records the answer to the addition; none if the topic exists and has refused it.
+    pub(super) fn learn(&mut self, detail: Option<&Detail>) {
+        self.is_new = Some(false);
+        if let Some(Detail::Topic { topic, created }) = detail {
+            (self.target, self.is_new) = (Target::Topic(*topic), Some(*created));
+        }
+    }
 }
 
 /// What an unanswered command does.
@@ -94,6 +103,15 @@ impl Feeder {
         }
         // In one session the addition is applied before the update that follows it.
         let target = Target::Path(topic.clone());
+        if let Change::Set(value) = &update.change
+            && fingerprint.is_none()
+            && self.can_add_with_value(update).await
+        {
+            let known = Known { target, is_new: None, is_skipped: false, fingerprint };
+            self.known.insert(topic.clone(), known);
+            self.set(update, value_of(update, value.as_deref())?, ordinal, IfMissing::Add).await?;
+            return Ok(false);
+        }
         let own = update.specification.as_deref();
         let untrusted = own.filter(|_| !self.options.trusts_policies);
         if let Some(reason) = untrusted.and_then(|own| borrowed_rights(&own.properties())) {
@@ -112,12 +130,7 @@ impl Feeder {
         if policy.is_some_and(|policy| policy.depends_on_own_sessions()) {
             self.options.findings.add(Subject::SessionPolicy, update.line, topic.as_str());
         }
-        let usual = &self.options.specification;
-        let specification = match &update.specification {
-            Some(own) => &**own,
-            None if update.topic_type == usual.topic_type() => usual,
-            None => &Specification::new(update.topic_type, usual.properties())?,
-        };
+        let specification = &*specification_of(update, &self.options.specification)?;
         let (client, patience) = (&self.client, self.options.patience);
         let (command, pending) = match &update.change {
             // One command, so that no other writer comes in between. It cannot carry headers.
@@ -274,12 +287,7 @@ impl Feeder {
             return;
         };
         self.topics += 1;
-        known.is_new = Some(false);
-        if let Some(Detail::Topic { topic, created }) =
-            answered.as_ref().map(|answered| &answered.detail)
-        {
-            (known.target, known.is_new) = (Target::Topic(*topic), Some(*created));
-        }
+        known.learn(answered.as_ref().map(|answered| &answered.detail));
         if self.options.keeps_existing && known.is_new == Some(false) {
             self.options.findings.add(Subject::Existing, line, path.as_str());
         } else if answered.is_none() && known.fingerprint.is_some() {

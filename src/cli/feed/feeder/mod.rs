@@ -1,9 +1,11 @@
 //! Sends updates through one session and counts their answers, over failovers.
 
 mod commands;
+mod first_values;
 mod older_events;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -60,7 +62,9 @@ pub(crate) struct Feeder {
     options: FeedOptions,
     clock: Clock,
     progress: ProgressBar,
-    known: BTreeMap<TopicPath, Known>,
+    known: HashMap<TopicPath, Known>,
+    /// None until the cluster has been asked.
+    separate: Option<first_values::SeparateBranches>,
     series: BTreeMap<TopicPath, Extent>,
     older: older_events::Collected,
     untrusted: Untrusted,
@@ -71,7 +75,7 @@ pub(crate) struct Feeder {
     topics: usize,
     backlog: Backlog,
     /// The updates that have not been answered. The front one has tag `first_tag`.
-    unanswered: VecDeque<Option<Sent>>,
+    unanswered: VecDeque<Option<(Sent, IfMissing)>>,
     first_tag: u64,
     sent: u64,
     taken: Vec<Acknowledgement>,
@@ -88,6 +92,13 @@ struct Sent {
     topic: TopicPath,
 }
 
+/// What an update does if its topic does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfMissing {
+    Add,
+    Refuse,
+}
+
 impl Feeder {
     /// A feeder that sends through `client`.
     pub(crate) fn new(client: Client, options: FeedOptions, progress: ProgressBar) -> Self {
@@ -100,7 +111,8 @@ impl Feeder {
             options,
             clock,
             progress,
-            known: BTreeMap::new(),
+            known: HashMap::new(),
+            separate: None,
             series: BTreeMap::new(),
             older: older_events::Collected::default(),
             untrusted: Untrusted::default(),
@@ -264,7 +276,8 @@ impl Feeder {
             Change::Add => Ok(()),
             Change::Remove => self.remove(&update, ordinal).await,
             Change::Set(value) => {
-                self.set(&update, value_of(&update, value.as_deref())?, ordinal).await
+                let value = value_of(&update, value.as_deref())?;
+                self.set(&update, value, ordinal, IfMissing::Refuse).await
             }
             Change::Append { value, time_ms } => {
                 self.append(&update, value_of(&update, value.as_deref())?, *time_ms, ordinal).await
@@ -277,6 +290,7 @@ impl Feeder {
         update: &Update,
         value: Value<'_>,
         ordinal: Ordinal,
+        if_missing: IfMissing,
     ) -> anyhow::Result<()> {
         let Update { topic, headers, line, .. } = update;
         let options = UpdateOptions { headers: headers.clone(), ..UpdateOptions::default() };
@@ -286,12 +300,18 @@ impl Feeder {
         if self.refused.is_some() {
             return Ok(());
         }
-        let Some(known) = self.known.get(topic) else { return Ok(()) };
         let tag = self.first_tag + self.unanswered.len() as u64;
-        let sending = self.publisher.send_with(&known.target, value, &options, tag);
-        let sent = attended(&self.client, self.options.patience, sending).await?;
+        let sent = if if_missing == IfMissing::Add {
+            let specification = specification_of(update, &self.options.specification)?;
+            let sending = self.publisher.send_or_add(topic, &specification, value, tag);
+            attended(&self.client, self.options.patience, sending).await?
+        } else {
+            let Some(known) = self.known.get(topic) else { return Ok(()) };
+            let sending = self.publisher.send_with(&known.target, value, &options, tag);
+            attended(&self.client, self.options.patience, sending).await?
+        };
         sent.with_context(|| format!("line {line}: cannot send to {topic}"))?;
-        self.unanswered.push_back(Some(self.sent_now(update, ordinal)));
+        self.unanswered.push_back(Some((self.sent_now(update, ordinal), if_missing)));
         self.sent += 1;
         Ok(())
     }
@@ -309,20 +329,32 @@ impl Feeder {
         for answer in self.taken.drain(..) {
             let place = usize::try_from(answer.tag - self.first_tag).unwrap_or(usize::MAX);
             let sent = self.unanswered.get_mut(place).and_then(Option::take);
-            let Some(Sent { at, ordinal, line, topic }) = sent else { continue };
+            let Some((Sent { at, ordinal, line, topic }, if_missing)) = sent else { continue };
+            let adds = if_missing == IfMissing::Add;
             match answer.outcome {
                 Ok(answered) => {
+                    if adds && let Some(known) = self.known.get_mut(&topic) {
+                        known.learn(Some(&answered.detail));
+                        self.topics += 1;
+                    }
                     self.tally.record(answered.index, at, now);
                     self.backlog.acknowledge(ordinal);
                     self.progress.inc(1);
                 }
                 Err(error) => {
                     let is_other = error.code() == Some(ErrorCode::IncompatibleValue);
+                    self.topics += usize::from(adds && is_other);
                     let refused = || {
                         let which = if is_other { ", which exists with another type," } else { "" };
-                        let text = format!(
-                            "line {line}: the update of {topic}{which} was not acknowledged"
-                        );
+                        let text = if adds && error.code() == Some(ErrorCode::NoSuchTopic) {
+                            format!(
+                                "line {line}: cannot add {topic} without the permission MODIFY_TOPIC"
+                            )
+                        } else {
+                            format!(
+                                "line {line}: the update of {topic}{which} was not acknowledged"
+                            )
+                        };
                         anyhow::Error::from(error).context(text)
                     };
                     self.refused.get_or_insert_with(refused);
@@ -340,6 +372,18 @@ impl Feeder {
             self.learn(command, sent, answer);
         }
     }
+}
+
+/// The specification with which the topic of an update is added.
+fn specification_of<'a>(
+    update: &'a Update,
+    usual: &'a Specification,
+) -> anyhow::Result<Cow<'a, Specification>> {
+    Ok(match update.specification.as_deref() {
+        Some(own) => Cow::Borrowed(own),
+        None if update.topic_type == usual.topic_type() => Cow::Borrowed(usual),
+        None => Cow::Owned(Specification::new(update.topic_type, usual.properties())?),
+    })
 }
 
 fn value_of<'a>(update: &Update, bytes: Option<&'a [u8]>) -> anyhow::Result<Value<'a>> {
