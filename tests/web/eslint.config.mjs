@@ -13,7 +13,7 @@ export default [
   { files: ['src/**/*.mjs', 'clients/**/*.mjs'], languageOptions: { globals: browser } },
   { files: ['clients/**/*.mjs'], languageOptions: { globals: { Buffer: 'readonly' } } },
   { files: ['clients/javascript/bundle.mjs'], languageOptions: { globals: node } },
-  { files: ['tests/**/*.mjs'], languageOptions: { globals: node } },
+  { files: ['tests/**/*.mjs', 'benches/**/*.mjs'], languageOptions: { globals: node } },
   // These have functions that run in the page.
   { files: ['tests/web/console/{load,pages,run,stage,values}.mjs', 'tests/web/console/checks/*.mjs'], languageOptions: { globals: { ...browser, axe: 'readonly' } } },
 ];

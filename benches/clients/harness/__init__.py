@@ -1,0 +1,1 @@
+"""Selects the rows, measures them and prints the table."""

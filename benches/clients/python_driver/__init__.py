@@ -1,0 +1,1 @@
+"""The driver for the Python clients of Quorate and NATS."""

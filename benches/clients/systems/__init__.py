@@ -1,0 +1,1 @@
+"""The clusters of Quorate and NATS, and their data."""
