@@ -126,7 +126,7 @@ class Calls(ClusterCase):
         assert link
         receive = link.receive
 
-        async def abandon(timeout: float) -> bool:
+        async def abandon(timeout: float, _: object) -> bool:
             if has_lines := await receive(timeout):
                 session._lost({"code": 506})
             return has_lines
