@@ -28,10 +28,13 @@ pub fn client_frames(bytes: &[u8]) {
     });
 }
 
-/// Lines of a JSON client. `handle` gets their commands.
+/// Lines of a JSON client, which may have raw values. `handle` gets their commands.
 #[cfg(feature = "server")]
-pub fn json_lines(bytes: &[u8], handle: impl Fn(ClientCommand)) {
-    for line in bytes.split(|byte| *byte == b'\n') {
+pub fn json_lines(mut bytes: &[u8], handle: impl Fn(ClientCommand)) {
+    assert!(bytes.ends_with(json::last_line(bytes)), "the last line ends the bytes");
+    while !bytes.is_empty() {
+        let line;
+        (line, bytes) = bytes.split_at(json::line_length(bytes));
         let message = match json::decode(line) {
             Ok(ClientLine::Hello(line)) => ClientMessage::Hello(line.hello),
             Ok(ClientLine::Command { command: Ok(command), .. }) => {

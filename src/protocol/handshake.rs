@@ -89,6 +89,8 @@ pub const PIECES: u32 = 1 << 9;
 pub const SINGLE_MARKS: u32 = 1 << 10;
 /// A client of the JSON protocol reads the JSON values of answers and calls as strings, with the type `json_text`.
 pub const JSON_TEXT: u32 = 1 << 11;
+/// A client of the JSON protocol reads binary values as bytes within a line. It may send them so if the welcome has this bit too.
+pub const RAW_VALUES: u32 = 1 << 12;
 /// The client reads deltas, and keeps the newest value of every topic.
 pub const DELTAS: u32 = 1 << 1;
 

@@ -29,6 +29,10 @@ pub enum Slot {
     Json,
     /// The JSON protocol with values as deltas.
     JsonDeltas,
+    /// The JSON protocol with raw binary values.
+    JsonRaw,
+    /// The JSON protocol with raw binary values, and values as deltas.
+    JsonRawDeltas,
     /// MQTT.
     Mqtt,
     /// Server-sent events.

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use bytes::BytesMut;
 use minicbor::{Decode, Encode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::cause_of;
+use super::raw_values::{has_raw_values, parse_with_values};
 use super::values::MISFIT;
 use crate::codec::cbor;
 use crate::command::ClientCommand;
@@ -170,6 +172,27 @@ enum HelloCredentials {
 /// # Errors
 /// [`JsonError`]; the node closes the connection. Errors of a command or a read are in the message instead.
 pub fn decode(line: &[u8]) -> Result<ClientLine, JsonError> {
+    if !has_raw_values(line) {
+        return decode_json(line);
+    }
+    let (decoded, has_taken_all) = parse_with_values(line, decode_json)
+        .ok_or_else(|| JsonError::new("a raw value is longer than the rest of its message", 0))?;
+    if has_taken_all {
+        return decoded;
+    }
+    let misplaced = JsonError::new("a raw value is allowed only as a binary value", 0);
+    match decoded? {
+        ClientLine::Command { request, command } => {
+            Ok(ClientLine::Command { request, command: command.and(Err(misplaced)) })
+        }
+        ClientLine::Read { correlation, read } => {
+            Ok(ClientLine::Read { correlation, read: read.and(Err(misplaced)) })
+        }
+        _ => Err(misplaced),
+    }
+}
+
+fn decode_json(line: &[u8]) -> Result<ClientLine, JsonError> {
     let text = std::str::from_utf8(line)
         .map_err(|error| JsonError::new("the line is not UTF-8", error.valid_up_to() + 1))?;
     let fields: Fields<'_> =
@@ -231,8 +254,13 @@ fn check_limits<T>(value: &T, kind: u8, column: usize) -> Result<(), JsonError>
 where
     T: Encode<()> + for<'b> Decode<'b, ()>,
 {
-    let body = cbor::encode(value);
-    match kind::check(kind, body.len()).and_then(|()| cbor::take::<T>(&body)) {
+    let length = cbor::length(value);
+    let checked = kind::check(kind, length).and_then(|()| {
+        let mut body = BytesMut::with_capacity(length);
+        cbor::put(&mut body, value);
+        cbor::take::<T>(&body)
+    });
+    match checked {
         Ok(_) => Ok(()),
         Err(DecodeError::TooLong { .. }) => Err(JsonError::new("the message is too long", column)),
         Err(_) => Err(JsonError::new("a list or a map has too many entries", column)),
@@ -273,17 +301,64 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::json::raw_values::tests::raw;
     use quorate_model::limits;
 
-    fn error(line: &str) -> String {
-        match decode(line.as_bytes()) {
+    fn error(line: impl AsRef<[u8]>) -> String {
+        match decode(line.as_ref()) {
             Err(error)
             | Ok(
                 ClientLine::Command { command: Err(error), .. }
                 | ClientLine::Read { read: Err(error), .. },
             ) => error.to_string(),
-            Ok(found) => panic!("{line} is {found:?}"),
+            Ok(found) => panic!("{} is {found:?}", line.as_ref().escape_ascii()),
         }
+    }
+
+    /// The line with a raw value in place of each `@`.
+    fn with_raw(line: &str, value: &[u8]) -> Vec<u8> {
+        line.split('@').map(str::as_bytes).collect::<Vec<_>>().join(&raw(value)[..])
+    }
+
+    #[test]
+    fn a_raw_value_means_the_same_as_its_base64() {
+        let constraint = r#"[{"value":{"operator":"is","value":{"binary":@}}}]"#;
+        let set = format!(r#"{{"path":"a","constraint":{constraint},"value":{{"binary": @ }}}}"#);
+        for line in [
+            &format!(r#"{{"n":1,"command":{{"set_topic":{set}}}}}"#),
+            r#"{"r":1,"read":{"query":{"request":{"path":"a","value":{"binary":@}}}}}"#,
+            r#"{"call":7,"answer":{"value":{"binary":@}}}"#,
+        ] {
+            for (value, base64) in [(&b"\n\xff\""[..], r#""Cv8i""#), (b"", r#""""#)] {
+                let expected = decode(line.replace('@', base64).as_bytes()).unwrap();
+                assert!(!format!("{expected:?}").contains("JsonError"), "{expected:?}");
+                assert_eq!(decode(&with_raw(line, value)), Ok(expected));
+            }
+        }
+    }
+
+    #[test]
+    fn a_raw_value_is_refused_anywhere_else() {
+        let set = |fields: &str| format!(r#"{{"n":1,"command":{{"set_topic":{{{fields}}}}}}}"#);
+        let misplaced = "a raw value is allowed only as a binary value";
+        for (line, expected) in [
+            (set(r#""path":@,"value":{"binary":@}"#), misplaced),
+            (set(r#""path":@,"value":{"binary":"raw"}"#), "the value is not base64"),
+            (set(r#""value":{"binary":@},"path":@"#), misplaced),
+            (set(r#""path":"a","value":{"string":@}"#), misplaced),
+            (set(r#""path":"a","value":{"json":{"binary":@}}"#), misplaced),
+            (set(r#""path":"a@b","value":{"int64":1}"#), "expected `,` or `}`"),
+            (r#"{"r":1,"read":{"query":{"fetch":{"selector":@}}}}"#.to_owned(), misplaced),
+            (r#"{"call":7,"answer":{"rejected":@}}"#.to_owned(), misplaced),
+            (r#"{"hello":{"version":1,"odd":@}}"#.to_owned(), misplaced),
+        ] {
+            let found = error(with_raw(&line, b"abc"));
+            assert!(found.starts_with(expected), "{line}: {found}");
+        }
+        assert_eq!(
+            error(b"{\xff\0\0\0\x02}"),
+            "a raw value is longer than the rest of its message"
+        );
     }
 
     #[test]
@@ -321,7 +396,7 @@ mod tests {
             assert!(found.starts_with(expected), "{line}: {found}");
             assert!(!found.contains("hush"), "{found}");
         }
-        assert_eq!(decode(b"{\xff").unwrap_err().to_string(), "the line is not UTF-8 at column 2");
+        assert_eq!(decode(b"{\xfe").unwrap_err().to_string(), "the line is not UTF-8 at column 2");
     }
 
     #[test]
@@ -337,7 +412,7 @@ mod tests {
             (r#"{"double":"1,5"}"#, "a double: ", "\"-Infinity\""),
         ] {
             let set = format!(r#"{{"set_topic":{{"path":"a","value":{value}}}}}"#);
-            let found = error(&format!(r#"{{"n":1,"command":{set}}}"#));
+            let found = error(format!(r#"{{"n":1,"command":{set}}}"#));
             assert!(found.starts_with(&format!("the value is not {start}")), "{found}");
             assert!(found.ends_with(end), "{found}");
         }
@@ -389,7 +464,7 @@ mod tests {
         };
         let decoded = decode(line(limits::CONSTRAINT_NODES_MAX).as_bytes());
         assert!(matches!(decoded, Ok(ClientLine::Command { command: Ok(_), .. })), "{decoded:?}");
-        let over = error(&line(limits::CONSTRAINT_NODES_MAX + 1));
+        let over = error(line(limits::CONSTRAINT_NODES_MAX + 1));
         assert_eq!(over, "a list or a map has too many entries at column 18");
     }
 

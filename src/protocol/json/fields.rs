@@ -39,10 +39,11 @@ pub(super) struct TypeName(pub(super) u8);
 impl TypeName {
     /// The name, if there is one.
     pub(super) fn known(self) -> Option<&'static str> {
-        if self.0 == super::values::JSON_TEXT {
-            return Some("json_text");
+        match self.0 {
+            super::values::JSON_TEXT => Some("json_text"),
+            super::values::RAW_BINARY => Some("binary"),
+            number => usize::from(number).checked_sub(1).and_then(|at| TYPE_NAMES.get(at)).copied(),
         }
-        usize::from(self.0).checked_sub(1).and_then(|at| TYPE_NAMES.get(at)).copied()
     }
 }
 

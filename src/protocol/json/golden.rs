@@ -97,7 +97,7 @@ fn changed_lines_never_panic() {
     for line in JSON.lines() {
         let (_, json) = line.split_once(' ').unwrap();
         for at in 0..json.len() {
-            for change in [1, 0x80] {
+            for change in [1, 0x80, !json.as_bytes()[at]] {
                 let mut changed = json.as_bytes().to_vec();
                 changed[at] ^= change;
                 crate::fuzzing::json_lines(&changed, drop);

@@ -14,12 +14,15 @@
 //! Typed values are in commands, requests and their answers; bare ones are in events and rows, which name the topic's
 //! type. The JSON of a value is kept byte for byte on the way in. On the way out its line ends become spaces, since a
 //! line end is the end of the message. `{"json_text":"…"}` carries the same JSON in a string, with its line ends.
+//! A client may also ask for large binary values as bytes; see `raw_values.rs`.
 
+mod binary_delta;
 mod client_line;
 pub(super) mod fields;
 #[cfg(test)]
 mod golden;
 mod json_text;
+mod raw_values;
 mod rows;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
@@ -33,10 +36,12 @@ pub(super) mod values;
 use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 
+pub use binary_delta::binary_delta;
 pub use client_line::{ClientLine, HelloLine, JsonError, decode};
-pub use json_text::spell_json_as_text;
+pub use json_text::{spell_binary_as_raw, spell_json_as_text};
+pub use raw_values::{RAW_BYTES_MIN, has_raw_values, last_line, line_length, put_binary};
 pub use series_export::{SeriesExport, limit_to_next_time};
-pub use server_line::put_message;
+pub use server_line::{put_message, put_welcome};
 pub use text_delta::text_delta;
 pub use transaction::{DocumentError, TransactionDocument};
 pub use values::put_value;

@@ -4,7 +4,7 @@
 use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 
-use super::put;
+use super::raw_values::RawFormatter;
 use quorate_model::id::Index;
 
 use crate::handshake::{Refused, Welcome};
@@ -17,7 +17,12 @@ use crate::{ErrorCode, ServerMessage};
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Named<'a> {
-    Welcome(&'a Welcome),
+    Welcome {
+        #[serde(flatten)]
+        welcome: &'a Welcome,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        features: Option<u32>,
+    },
     Refused(&'a Refused),
     Throttled {
         first: u64,
@@ -103,7 +108,7 @@ pub fn put_message(buffer: &mut BytesMut, message: &ServerMessage) {
         ServerMessage::Call { call, asked } => {
             return put_line(buffer, &Call { call: *call, asked });
         }
-        ServerMessage::Welcome(welcome) => Named::Welcome(welcome),
+        ServerMessage::Welcome(welcome) => return put_welcome(buffer, welcome, None),
         ServerMessage::Refused(refused) => {
             let text = explained(refused.code, &refused.text);
             return put_line(buffer, &Named::Refused(&Refused { text, ..refused.clone() }));
@@ -127,13 +132,20 @@ pub fn put_message(buffer: &mut BytesMut, message: &ServerMessage) {
     put_line(buffer, &named);
 }
 
+/// Appends a welcome, with the features of the hello that the client may use only once the node has confirmed them.
+pub fn put_welcome(buffer: &mut BytesMut, welcome: &Welcome, features: Option<u32>) {
+    put_line(buffer, &Named::Welcome { welcome, features });
+}
+
 /// The text of an error. Web pages have no table of error codes, so the node always sends it.
 fn explained(code: u16, text: &str) -> String {
     ErrorCode::from(code).explained(text)
 }
 
 fn put_line(buffer: &mut BytesMut, line: &impl Serialize) {
-    put(buffer, line);
+    let mut serializer = serde_json::Serializer::with_formatter(buffer.writer(), RawFormatter);
+    let written = line.serialize(&mut serializer);
+    debug_assert!(written.is_ok(), "memory takes every byte, and our keys are strings");
     buffer.put_u8(b'\n');
 }
 

@@ -6,8 +6,8 @@ use serde::Serialize;
 use super::{put, put_value};
 use crate::value_delta;
 
-/// Clients do not keep the text of a shorter value.
-const BASE_BYTES_MIN: usize = 128;
+/// Clients do not keep a shorter value.
+pub(super) const BASE_BYTES_MIN: usize = 128;
 
 #[derive(Serialize)]
 #[serde(untagged)]

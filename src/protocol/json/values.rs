@@ -1,28 +1,35 @@
 //! Values of topics: with their type, or bare.
 
+use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 
-use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use base64::{DecodeError, Engine as _};
 use bytes::{BufMut, Bytes, BytesMut};
+use memchr::{memchr2, memchr2_iter};
 use serde::de::Error as _;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::fields::TypeName;
+use super::raw_values::{self, RAW_BYTES_MIN};
 use super::{cause_of, put_text};
 use crate::topic::WireValue;
 
 /// Numbers of the topic types, as [`TypeName`] names them.
 const STRING: u8 = 1;
 pub(super) const JSON: u8 = 2;
-const BINARY: u8 = 3;
+pub(super) const BINARY: u8 = 3;
 const INT64: u8 = 4;
 const DOUBLE: u8 = 5;
 /// JSON that is written as a string. No topic has this type; see [`spell_json_as_text`](super::spell_json_as_text).
 pub(super) const JSON_TEXT: u8 = u8::MAX;
+/// Binary that may be written raw. No topic has this type; see [`spell_binary_as_raw`](super::spell_binary_as_raw).
+pub(super) const RAW_BINARY: u8 = u8::MAX - 1;
+
+/// Room for what follows a value in its line. Without it, a buffer that has grown for a large value would grow again.
+pub(super) const LINE_END_BYTES: usize = 128;
 
 /// The start of the error for a value that does not fit its type.
 pub(super) const MISFIT: &str = "the value is not";
@@ -38,7 +45,7 @@ pub fn put_value(buffer: &mut BytesMut, topic_type: u8, value: Option<&[u8]>) {
     // A buffer in memory takes everything.
     let _infallible = match (topic_type, <[u8; 8]>::try_from(value)) {
         (STRING | JSON_TEXT, _) => {
-            put_text(buffer, &String::from_utf8_lossy(value));
+            put_text(buffer, &text_of(value));
             Ok(())
         }
         (JSON, _) => {
@@ -47,17 +54,36 @@ pub fn put_value(buffer: &mut BytesMut, topic_type: u8, value: Option<&[u8]>) {
         }
         (INT64, Ok(bytes)) => put_int64(buffer, i64::from_le_bytes(bytes)),
         (DOUBLE, Ok(bytes)) => put_double(buffer, f64::from_le_bytes(bytes)),
-        _ => write!(buffer, "\"{}\"", Base64Display::new(value, &BASE64)),
+        _ => {
+            put_base64(buffer, value);
+            Ok(())
+        }
     };
+}
+
+/// The strict check is several times as fast as the lossy conversion, and a node stores only valid strings.
+fn text_of(value: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(value).map_or_else(|_| String::from_utf8_lossy(value), Cow::Borrowed)
 }
 
 fn put_json(buffer: &mut BytesMut, value: &[u8]) {
     let start = buffer.len();
     buffer.put_slice(value);
     // Within a string a line end is escaped, so these are between tokens.
-    for byte in buffer.iter_mut().skip(start).filter(|byte| matches!(byte, b'\n' | b'\r')) {
-        *byte = b' ';
+    for at in memchr2_iter(b'\n', b'\r', value) {
+        if let Some(byte) = buffer.get_mut(start + at) {
+            *byte = b' ';
+        }
     }
+}
+
+pub(super) fn put_base64(buffer: &mut BytesMut, value: &[u8]) {
+    let (start, length) = (buffer.len(), value.len().div_ceil(3) * 4 + 2);
+    buffer.reserve(length + LINE_END_BYTES);
+    // The first and the last quote remain.
+    buffer.put_bytes(b'"', length);
+    let written = BASE64.encode_slice(value, buffer.get_mut(start + 1..).unwrap_or_default());
+    debug_assert_eq!(written, Ok(length - 2));
 }
 
 fn put_int64(buffer: &mut BytesMut, number: i64) -> fmt::Result {
@@ -84,12 +110,17 @@ enum TypedValue<'a> {
     #[serde(borrow)]
     Json(&'a RawValue),
     JsonText(String),
-    Binary(Option<String>),
+    #[serde(borrow)]
+    Binary(Option<BinaryText<'a>>),
     #[serde(borrow)]
     Int64(Option<&'a RawValue>),
     #[serde(borrow)]
     Double(Option<&'a RawValue>),
 }
+
+/// Base64, or the placeholder of a raw value. Serde would copy a `Cow` that is directly within an `Option`.
+#[derive(Deserialize)]
+struct BinaryText<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'de> Deserialize<'de> for WireValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -101,7 +132,7 @@ impl<'de> Deserialize<'de> for WireValue {
                 (JSON, Some(json_text(text).map_err(|expected| misfit(&expected))?))
             }
             TypedValue::Binary(text) => {
-                let bytes = text.as_deref().map(binary).transpose();
+                let bytes = text.map(|text| binary(&text.0)).transpose();
                 (BINARY, bytes.map_err(|expected| misfit(&expected))?)
             }
             TypedValue::Int64(number) => {
@@ -130,6 +161,9 @@ fn json_text(text: String) -> Result<Bytes, String> {
 }
 
 fn binary(text: &str) -> Result<Bytes, String> {
+    if let Some(bytes) = raw_values::take(text) {
+        return Ok(bytes);
+    }
     BASE64.decode(text).map(Bytes::from).map_err(|error| match error {
         DecodeError::InvalidByte(at, _) => {
             format!("base64: character {} is not allowed there; use A-Z, a-z, 0-9, + and /, with = only at the end", at + 1)
@@ -171,19 +205,36 @@ pub(super) struct BareValue<'a>(pub(super) u8, pub(super) Option<&'a [u8]>);
 
 impl Serialize for BareValue<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut text = BytesMut::new();
-        put_value(&mut text, self.0, self.1);
-        match serde_json::from_slice::<&RawValue>(&text) {
-            Ok(value) => value.serialize(serializer),
-            // Invalid JSON, which a node never stores in a JSON topic.
-            Err(_) => serializer.serialize_str(&String::from_utf8_lossy(&text)),
+        let Some(value) = self.1 else { return serializer.serialize_none() };
+        match (self.0, <[u8; 8]>::try_from(value).map(i64::from_le_bytes)) {
+            (STRING | JSON_TEXT, _) => serializer.serialize_str(&text_of(value)),
+            (JSON, _) if memchr2(b'\n', b'\r', value).is_none() => embed(value, serializer),
+            (INT64, Ok(number)) if number.unsigned_abs() <= EXACT_MAX => {
+                serializer.serialize_i64(number)
+            }
+            (JSON, _) | (INT64 | DOUBLE, Ok(_)) => {
+                let mut text = BytesMut::new();
+                put_value(&mut text, self.0, self.1);
+                embed(&text, serializer)
+            }
+            (RAW_BINARY, _) if value.len() >= RAW_BYTES_MIN => serializer.serialize_bytes(value),
+            _ => as_base64(value, serializer),
         }
     }
 }
 
+/// Writes JSON text as it is. Serde takes only text that it has checked.
+fn embed<S: Serializer>(text: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    match serde_json::from_slice::<&RawValue>(text) {
+        Ok(value) => value.serialize(serializer),
+        // Invalid JSON, which a node never stores in a JSON topic.
+        Err(_) => serializer.serialize_str(&String::from_utf8_lossy(text)),
+    }
+}
+
 /// Writes a field of opaque bytes.
-pub(crate) fn as_base64<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(&Base64Display::new(bytes, &BASE64))
+pub(crate) fn as_base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&BASE64.encode(bytes))
 }
 
 /// A field that holds JSON text, which is embedded as JSON and not as a string.
@@ -224,6 +275,8 @@ mod tests {
             ("json", "null", "null"),
             ("json", r#"{"a": [1.0,"\u0041"]}"#, r#"{"a": [1.0,"\u0041"]}"#),
             ("binary", r#""AP8=""#, r#""AP8=""#),
+            ("binary", r#""\/\/\/\/""#, r#""////""#),
+            ("binary", r#""""#, r#""""#),
             ("int64", "-5", "-5"),
             ("int64", r#""5""#, "5"),
             ("int64", "9007199254740992", "9007199254740992"),
@@ -248,6 +301,7 @@ mod tests {
             r#"{"double":1e400}"#,
             r#"{"double":"inf"}"#,
             r#"{"binary":"?"}"#,
+            r#"{"binary":"raw"}"#,
             r#"{"json":}"#,
             r#"{"text":"a"}"#,
             r#"{"string":"a","json":1}"#,

@@ -19,6 +19,7 @@ use quorate_gateway::session::open::Opened;
 use quorate_gateway::session::service::{
     Closing, End, Pulse, RequestedCommand, Response, Session, SessionEvent,
 };
+use quorate_protocol::handshake::RAW_VALUES;
 use quorate_protocol::json::{self, ClientLine};
 use quorate_protocol::server_message::Acknowledgement;
 use quorate_protocol::{DecodeError, ErrorCode, ServerMessage};
@@ -78,6 +79,7 @@ struct SocketConnection {
     unseen: Unseen,
     pulse: Pulse,
     takes_json_text: bool,
+    takes_raw_values: bool,
 }
 
 /// Serves an open session until its connection ends. A block and no async
@@ -86,7 +88,7 @@ pub(super) fn run(
     context: Arc<GatewayContext>,
     opened: Opened,
     socket: LineSocket,
-    Greeting { lines, takes_json_text }: Greeting,
+    Greeting { lines, takes_json_text, takes_raw_values }: Greeting,
 ) -> impl Future<Output = ()> + Send {
     let Opened { session, mut inbox, welcome } = opened;
     let mut client = SocketConnection {
@@ -100,8 +102,9 @@ pub(super) fn run(
         events: None,
         unseen: Unseen::default(),
         takes_json_text,
+        takes_raw_values,
     };
-    client.answers.put(&ServerMessage::Welcome(welcome));
+    json::put_welcome(&mut client.answers.lines, &welcome, takes_raw_values.then_some(RAW_VALUES));
     async move {
         client.session.begin(&mut client.responses);
         let mut pings = tokio::time::interval(client.socket.ping_interval());
@@ -269,6 +272,9 @@ impl SocketConnection {
                 if let Some(mut message) = message_of(other) {
                     if self.takes_json_text {
                         json::spell_json_as_text(&mut message);
+                    }
+                    if self.takes_raw_values {
+                        json::spell_binary_as_raw(&mut message);
                     }
                     self.answers.put(&message);
                 }

@@ -26,6 +26,8 @@ pub(super) struct Fragments {
 impl Fragments {
     /// Appends what the library reads in place of these bytes.
     pub(super) fn rewrite(&mut self, mut bytes: &[u8], output: &mut BytesMut) {
+        // Each fragment adds a head, which is shorter than 16 bytes.
+        output.reserve(bytes.len() + 16 * bytes.len().div_ceil(FRAGMENT_BYTES as usize));
         while let Some((byte, rest)) = bytes.split_first() {
             if self.fragment_rest > 0 {
                 let (content, rest) = bytes.split_at(self.fragment_rest.min(bytes.len()));

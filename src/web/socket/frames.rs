@@ -4,7 +4,9 @@
 //! A frame is refused by its head, before its content is read. Frames that carry nothing cost as much time as others, and
 //! a connection has room for millions of them in a second: after a burst, it is read so slowly that only a few come.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,6 +14,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
 
 use super::fragments::{Fragments, put_head};
 use crate::client_stream::ClientConnection;
@@ -26,6 +29,12 @@ const GREETING_BYTES_MAX: u64 = 128 * 1024;
 const EMPTY_FRAMES: Quota = Quota { count: 100, per_s: 100 };
 /// The longest content of a ping, of an answer to one, and of a close message.
 const CONTROL_BYTES_MAX: u64 = 125;
+/// The longest read. Its buffer is on the stack, so a connection keeps only the bytes that the library has not taken.
+const READ_BYTES_MAX: usize = 64 * 1024;
+/// What may be read before its memory is reserved. It is less than a large message, so that none can pass the gate unseen.
+const READ_AHEAD_BYTES: usize = LARGE_BYTES / 2;
+/// The frames of one write. A pong waits for all of them.
+pub(super) const FRAMES_PER_WRITE: usize = 16;
 
 /// In the first byte of a frame: it is the last of its message; its kind.
 pub(super) const LAST: u8 = 0x80;
@@ -141,7 +150,7 @@ pub(super) struct FrameStream<S> {
     pause: Option<Pin<Box<Sleep>>>,
     /// A byte that [`Self::left`] has read, and which the next read returns.
     peeked: Option<u8>,
-    /// The reads that have brought bytes. A slow upload is a sign of life before its message is complete.
+    /// The library's reads that have brought bytes. A slow upload is a sign of life before its message is complete.
     pub(super) reads: u64,
     /// The bytes that the stream has taken.
     pub(super) written: u64,
@@ -151,8 +160,8 @@ pub(super) struct FrameStream<S> {
     pub(super) fragments: Fragments,
     /// Rewritten input that the library has not read.
     unread: BytesMut,
-    /// The head and the content of a frame that bypasses the library.
-    unwritten: [Bytes; 2],
+    /// The heads and the contents of frames that bypass the library. None is empty.
+    unwritten: VecDeque<Bytes>,
 }
 
 impl<S> FrameStream<S> {
@@ -172,7 +181,7 @@ impl<S> FrameStream<S> {
             gate: InputGate::default(),
             fragments: Fragments::default(),
             unread: BytesMut::new(),
-            unwritten: Default::default(),
+            unwritten: VecDeque::new(),
         }
     }
 
@@ -208,28 +217,41 @@ impl<S: AsyncRead + Unpin> AsyncRead for FrameStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let before = buffer.filled().len();
         while this.unread.is_empty() {
-            if let Some((length, received)) = this.frames.large_message() {
-                ready!(this.gate.poll_admitted(context, length, received));
-            }
-            ready!(this.poll_checked(context, buffer))?;
-            let come = buffer.filled().get(before..).unwrap_or_default();
-            if come.is_empty() {
+            if ready!(this.poll_fill(context, buffer.remaining()))? == 0 {
                 return Poll::Ready(Ok(()));
             }
-            this.reads += 1;
-            this.fragments.rewrite(come, &mut this.unread);
-            buffer.set_filled(before);
         }
+        this.reads += 1;
         let bytes = this.unread.len().min(buffer.remaining());
         buffer.put_slice(this.unread.get(..bytes).unwrap_or_default());
         this.unread.advance(bytes);
+        if this.unread.is_empty() {
+            this.unread = BytesMut::new();
+        }
         Poll::Ready(Ok(()))
     }
 }
 
 impl<S: AsyncRead + Unpin> FrameStream<S> {
+    /// Reads once into `unread`, and returns the number of bytes that the stream had. A client without a session is read no
+    /// further than the library has `wanted`.
+    fn poll_fill(&mut self, context: &mut Context<'_>, wanted: usize) -> Poll<io::Result<usize>> {
+        let mut room =
+            if self.frames.message_bytes_max.is_some() { READ_AHEAD_BYTES } else { wanted };
+        if let Some((length, received)) = self.frames.large_message() {
+            ready!(self.gate.poll_admitted(context, length, received));
+            if self.gate.account().is_some() {
+                room += self.frames.rest_bytes as usize;
+            }
+        }
+        let mut memory = [MaybeUninit::uninit(); READ_BYTES_MAX];
+        let mut buffer = ReadBuf::uninit(memory.split_at_mut(room.min(READ_BYTES_MAX)).0);
+        ready!(self.poll_checked(context, &mut buffer))?;
+        self.fragments.rewrite(buffer.filled(), &mut self.unread);
+        Poll::Ready(Ok(buffer.filled().len()))
+    }
+
     /// Reads bytes as the client has sent them, within the limits.
     fn poll_checked(
         &mut self,
@@ -271,27 +293,34 @@ impl<S: AsyncRead + Unpin> FrameStream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> FrameStream<S> {
-    /// Sends a text message without the copy that the library would make and keep room for. The socket must be flushed.
-    pub(super) fn send_text(&mut self, text: Bytes) {
-        let mut head = BytesMut::new();
-        put_head(&mut head, LAST | TEXT, text.len() as u64, &[]);
-        self.unwritten = [head.freeze(), text];
+    /// Sends a frame without the copy that the library would make and keep room for, and in one write with its neighbours.
+    /// The library must have nothing left to write.
+    pub(super) fn send_frame(&mut self, frame: Frame) {
+        let last = if frame.header().is_final { LAST } else { 0 };
+        let first = last | u8::from(frame.header().opcode);
+        let (mut head, content) = (BytesMut::new(), frame.into_payload());
+        put_head(&mut head, first, content.len() as u64, &[]);
+        self.unwritten.extend([head.freeze(), content].into_iter().filter(|it| !it.is_empty()));
     }
 
     fn poll_unwritten(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let [head, content] = &mut self.unwritten;
-        while !content.is_empty() {
-            let parts = [IoSlice::new(head), IoSlice::new(content)];
-            match ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &parts))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                bytes => {
-                    (&mut *head).chain(&mut *content).advance(bytes);
-                    self.gate.written(bytes);
-                    self.written += bytes as u64;
-                }
+        while !self.unwritten.is_empty() {
+            let parts: Vec<_> = self.unwritten.iter().map(|part| IoSlice::new(part)).collect();
+            let mut bytes =
+                ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &parts))?;
+            if bytes == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.gate.written(bytes);
+            self.written += bytes as u64;
+            while let Some(part) = self.unwritten.pop_front_if(|part| part.len() <= bytes) {
+                bytes -= part.len();
+            }
+            match self.unwritten.front_mut() {
+                Some(part) => part.advance(bytes),
+                None => self.unwritten = VecDeque::new(),
             }
         }
-        self.unwritten = Default::default();
         Poll::Ready(Ok(()))
     }
 }
@@ -370,6 +399,23 @@ mod tests {
         let half = frame(LAST | TEXT, GREETING_BYTES_MAX as usize / 2);
         assert_eq!(frames.take(&[&half[..], &half].concat()), Ok(0));
         assert_eq!(frames.take(&frame(LAST | TEXT, 1)), Err(TooLong));
+    }
+
+    #[tokio::test]
+    async fn only_a_session_is_read_ahead_and_an_idle_one_keeps_no_buffer() {
+        let sent = frame(LAST | TEXT, 100).repeat(200);
+        for (has_session, unread_bytes) in [(false, 0), (true, READ_AHEAD_BYTES - 1_024)] {
+            let mut stream = FrameStream::new(&sent[..]);
+            if has_session {
+                stream.admit_messages(1_000);
+            }
+            let mut come = vec![0; 1_024];
+            stream.read_exact(&mut come).await.unwrap();
+            assert_eq!(sent.len() - stream.stream.len(), 1_024 + unread_bytes);
+            stream.read_to_end(&mut come).await.unwrap();
+            assert!(come == sent);
+            assert_eq!(stream.unread.capacity(), 0);
+        }
     }
 
     #[test]

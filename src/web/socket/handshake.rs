@@ -6,13 +6,14 @@ use crate::WebContext;
 use crate::credentials::ticket_calls;
 use crate::encode::{JSON, JSON_WITH_DELTAS};
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
+use crate::socket::raw_events::{RAW, RAW_WITH_DELTAS};
 use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::session::network_permits::{HELLO_PATIENCE, checked_credentials, login_key};
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::tcp::ABANDONED_AFTER;
 use quorate_protocol::handshake::{
-    CALLS, Credentials, HEADERS, Hello, IDLE_HEARTBEATS, JSON_TEXT, LATER_VALUES, PIECES,
+    CALLS, Credentials, HEADERS, Hello, IDLE_HEARTBEATS, JSON_TEXT, LATER_VALUES, RAW_VALUES,
     TEXT_DELTAS,
 };
 use quorate_protocol::json::{self, ClientLine, HelloLine};
@@ -24,6 +25,8 @@ pub(super) struct Greeting {
     pub(super) lines: Lines,
     /// Whether the client has the feature [`JSON_TEXT`].
     pub(super) takes_json_text: bool,
+    /// Whether the client has the feature [`RAW_VALUES`].
+    pub(super) takes_raw_values: bool,
 }
 
 /// Opens or resumes a session. `shown` are the credentials of the request that became the socket.
@@ -50,7 +53,8 @@ pub(super) async fn open(
     };
     let features = hello.hello.features.unwrap_or_default();
     let takes_deltas = features & TEXT_DELTAS != 0 && hello.hello.from.is_none();
-    socket.adapt(features & PIECES != 0, hello.silence_ms);
+    let takes_raw_values = features & RAW_VALUES != 0;
+    socket.adapt(features, hello.silence_ms);
     let (mut hello, ticket) = hello_of(*hello, shown)?;
     let key = (login_key(&hello.credentials), &ticket, hello.resume.as_ref().map(|it| it.secret));
     // Taken only now, so that a client which sends nothing has none.
@@ -65,7 +69,12 @@ pub(super) async fn open(
     }
     let front = Front {
         kind: ConnectionKind::OtherSession,
-        encoding: if takes_deltas { JSON_WITH_DELTAS } else { JSON },
+        encoding: match (takes_raw_values, takes_deltas) {
+            (false, false) => JSON,
+            (false, true) => JSON_WITH_DELTAS,
+            (true, false) => RAW,
+            (true, true) => RAW_WITH_DELTAS,
+        },
         message_bytes_max: MESSAGE_BYTES_MAX,
     };
     let left = Box::pin(async {
@@ -97,7 +106,7 @@ pub(super) async fn open(
     }
     let mut opened = opened?;
     opened.welcome.nodes = web.node_addresses();
-    Ok((opened, Greeting { lines, takes_json_text: features & JSON_TEXT != 0 }))
+    Ok((opened, Greeting { lines, takes_json_text: features & JSON_TEXT != 0, takes_raw_values }))
 }
 
 async fn first_line(socket: &mut LineSocket) -> Result<(Box<HelloLine>, Lines), OpenRefused> {

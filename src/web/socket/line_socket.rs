@@ -20,9 +20,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use crate::client_stream::ClientConnection;
-use crate::socket::frames::FrameStream;
+use crate::socket::frames::{FRAMES_PER_WRITE, FrameStream};
 use quorate_gateway::session::service::End;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::{PIECES, RAW_VALUES};
+use quorate_protocol::{ErrorCode, json};
 use quorate_runtime::memory::{BufferAccount, InputGate, LARGE_BYTES};
 use quorate_transport::websocket::{CLOSE_CODES, CLOSE_NORMAL, PING_SPACING_BYTES, Pings};
 
@@ -48,8 +49,8 @@ pub(super) struct LineSocket<S = TokioIo<Upgraded>> {
     /// The reads of the stream until the last of these intervals.
     reads: u64,
     pings: Pings,
-    /// The length at which a text continues in the next message.
-    piece_bytes: usize,
+    /// The features of the client's hello.
+    features: u32,
     /// Answers are on their way; and events. The socket takes one message of each at a time, so that neither
     /// keeps the other waiting.
     has_answers: bool,
@@ -91,7 +92,7 @@ impl Iterator for Lines {
     fn next(&mut self) -> Option<Bytes> {
         // A message may have millions of empty lines.
         self.0.advance(self.0.len() - self.0.trim_ascii_start().len());
-        let end = self.0.iter().position(|byte| *byte == b'\n').map_or(self.0.len(), |at| at + 1);
+        let end = json::line_length(&self.0);
         let line = (end > 0).then(|| self.0.split_to(end));
         if self.0.is_empty() {
             // An empty slice could keep the memory of the message.
@@ -115,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
             silent_intervals: 0,
             reads: 0,
             pings: Pings::default(),
-            piece_bytes: usize::MAX,
+            features: 0,
             has_answers,
             has_events,
             pongs,
@@ -125,8 +126,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     }
 
     /// Follows the wishes in the client's hello.
-    pub(super) fn adapt(&mut self, reads_pieces: bool, silence_ms: Option<u32>) {
-        self.piece_bytes = if reads_pieces { PIECE_BYTES } else { usize::MAX };
+    pub(super) fn adapt(&mut self, features: u32, silence_ms: Option<u32>) {
+        self.features = features;
         if let Some(ms) = silence_ms {
             self.silence = Duration::from_millis(ms.into()).clamp(SILENCE_MIN, SILENCE_MAX);
         }
@@ -180,29 +181,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
         self.send_lines(lines)
     }
 
-    fn send_lines(&mut self, lines: Bytes) -> Result<(), End> {
-        // All encoders write UTF-8.
-        let text = Utf8Bytes::try_from(lines).map_err(|_| End::Lost)?;
+    fn send_lines(&mut self, mut lines: Bytes) -> Result<(), End> {
+        // All encoders write UTF-8, apart from raw values.
+        let is_binary = self.features & RAW_VALUES != 0 && json::has_raw_values(&lines);
+        let mut kind = if is_binary { Data::Binary } else { Data::Text };
+        let reads_pieces = self.features & PIECES != 0;
         let spacing = if self.pings.is_watched() { PING_SPACING_BYTES } else { usize::MAX };
-        let piece_bytes = self.piece_bytes.min(spacing);
-        if text.len() <= piece_bytes {
-            self.pings.count(text.len());
-            self.send(Message::Text(text))?;
-            return self.send_due_ping();
-        }
-        let whole = Bytes::from(text.clone());
-        let (mut rest, mut kind) = (text.as_str(), Data::Text);
-        while !rest.is_empty() {
-            let (piece, later) = rest.split_at(rest.floor_char_boundary(piece_bytes));
-            let piece = whole.slice_ref(piece.as_bytes());
+        let piece_bytes = if reads_pieces { PIECE_BYTES.min(spacing) } else { spacing };
+        while !lines.is_empty() {
+            let end = piece_bytes.min(lines.len());
+            let piece = lines.split_to(if is_binary { end } else { character_start(&lines, end) });
             self.pings.count(piece.len());
             // Other clients get fragments of one message, between which pings are allowed.
-            let reads_pieces = self.piece_bytes < usize::MAX;
-            let frame = Frame::message(piece, OpCode::Data(kind), reads_pieces || later.is_empty());
-            self.queued.push_back(Message::Frame(frame));
+            let frame = Frame::message(piece, OpCode::Data(kind), reads_pieces || lines.is_empty());
+            match lines.is_empty() {
+                true => self.send(Message::Frame(frame))?,
+                false => self.queued.push_back(Message::Frame(frame)),
+            }
             self.send_due_ping()?;
-            rest = later;
-            kind = if reads_pieces { Data::Text } else { Data::Continue };
+            if !reads_pieces {
+                kind = Data::Continue;
+            }
         }
         Ok(())
     }
@@ -267,12 +266,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ()>> {
         loop {
             ready!(Pin::new(&mut self.socket).poll_flush(context)).map_err(drop)?;
-            match self.queued.pop_front() {
-                None => return Poll::Ready(Ok(())),
-                Some(Message::Text(text)) if text.len() >= LARGE_BYTES => {
-                    self.socket.get_mut().send_text(text.into())
+            if self.queued.is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            for message in self.queued.drain(..self.queued.len().min(FRAMES_PER_WRITE)) {
+                match message {
+                    Message::Frame(frame) => self.socket.get_mut().send_frame(frame),
+                    Message::Ping(content) => {
+                        self.socket.get_mut().send_frame(Frame::ping(content))
+                    }
+                    // The library has to know of a close message, which is the last one.
+                    close => Pin::new(&mut self.socket).start_send(close).map_err(drop)?,
                 }
-                Some(small) => Pin::new(&mut self.socket).start_send(small).map_err(drop)?,
             }
         }
     }
@@ -294,9 +299,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
         loop {
             let received = ready!(Pin::new(&mut self.socket).poll_next(context));
             let violation = match received {
-                Some(Ok(Message::Text(text))) => {
-                    let text = self.socket.get_mut().gate.finish_as(text.into());
-                    return Poll::Ready(SocketEvent::Message(Lines(text)));
+                Some(Ok(Message::Text(text))) => return Poll::Ready(self.received(text.into())),
+                Some(Ok(Message::Binary(lines))) if self.features & RAW_VALUES != 0 => {
+                    return Poll::Ready(self.received(lines));
                 }
                 Some(Ok(Message::Ping(_))) => {
                     // The answer is sent with the next flush.
@@ -310,7 +315,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
                 // To read on sends the answer.
                 Some(Ok(Message::Close(_))) => continue,
                 Some(Ok(Message::Binary(_) | Message::Frame(_))) => {
-                    "expected a text message, but received a binary message".to_owned()
+                    format!(
+                        "a binary message needs the feature {RAW_VALUES} in the hello and the welcome"
+                    )
                 }
                 Some(Err(error)) if !self.connection.has_ended() => error.to_string(),
                 Some(Err(_)) | None => return Poll::Ready(SocketEvent::Closed),
@@ -318,6 +325,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
             self.is_over = true;
             return Poll::Ready(SocketEvent::Violation(violation));
         }
+    }
+
+    fn received(&mut self, message: Bytes) -> SocketEvent {
+        SocketEvent::Message(Lines(self.socket.get_mut().gate.finish_as(message)))
     }
 
     /// Sends the last lines, and waits until the client has closed the connection: closing it here could drop
@@ -343,8 +354,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     }
 }
 
+/// The start of the UTF-8 character that has the byte `at`, or the end of the text if `at` is there.
+fn character_start(text: &[u8], at: usize) -> usize {
+    let is_start = |at: &usize| text.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+    (at.saturating_sub(3)..=at).rfind(is_start).unwrap_or(at)
+}
+
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt as _;
     use tokio::io::{AsyncWriteExt, DuplexStream};
     use tokio_tungstenite::tungstenite::protocol::Role;
 
@@ -358,6 +376,8 @@ mod tests {
         assert_eq!(lines("a"), ["a"]);
         assert_eq!(lines("a\n\r\n b\n"), ["a\n", "b\n"]);
         assert!(lines("").is_empty() && lines(" \n\n").is_empty());
+        let raw = Lines(Bytes::from_static(b"a\xff\0\0\0\x02\n\xff\nb"));
+        assert!(raw.eq([&b"a\xff\0\0\0\x02\n\xff\n"[..], b"b"]));
     }
 
     async fn socket_on(stream: DuplexStream) -> LineSocket<DuplexStream> {
@@ -368,6 +388,46 @@ mod tests {
         let stream = FrameStream::new(stream).on(Arc::clone(&connection));
         let socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
         LineSocket::new(socket, connection)
+    }
+
+    #[tokio::test]
+    async fn large_output_arrives_whole_in_pieces_in_fragments_and_between_pings() {
+        let text = Bytes::from(format!("a{}\n", "€😀".repeat(60_000)));
+        let mut raw = bytes::BytesMut::new();
+        json::put_binary(&mut raw, &[0x80; 400_000]);
+        let raw = raw.freeze();
+        for (pieces, is_watched) in [(0, false), (0, true), (PIECES, false), (PIECES, true)] {
+            let (client, stream) = tokio::io::duplex(10_001);
+            let mut client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
+            let mut socket = socket_on(stream).await;
+            socket.adapt(RAW_VALUES | pieces, None);
+            assert!(socket.watch(is_watched).is_ok());
+            assert!(socket.send_answers(text.clone()).is_ok());
+            assert!(socket.send_events(raw.clone()).is_ok());
+            let serving =
+                async { while !matches!(socket.next(true).await, SocketEvent::Closed) {} };
+            let reading = async {
+                let (mut texts, mut binaries, mut pings) = (Vec::new(), Vec::new(), 0);
+                while binaries.iter().map(Bytes::len).sum::<usize>() < raw.len() {
+                    match client.next().await.unwrap().unwrap() {
+                        Message::Text(piece) => texts.push(Bytes::from(piece)),
+                        Message::Binary(piece) => binaries.push(piece),
+                        _ => pings += 1,
+                    }
+                }
+                (texts, binaries, pings)
+            };
+            let (texts, binaries, pings) = tokio::select! {
+                read = reading => read,
+                () = serving => unreachable!("the client is there"),
+            };
+            assert!(texts.concat() == text && binaries.concat() == raw);
+            match pieces {
+                0 => assert_eq!((texts.len(), binaries.len()), (1, 1)),
+                _ => assert!(texts.iter().chain(&binaries).all(|it| it.len() <= PIECE_BYTES)),
+            }
+            assert_eq!(pings > 20, is_watched, "{pings}");
+        }
     }
 
     /// Some libraries do so, and TLS says it before TCP has ended.

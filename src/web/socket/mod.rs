@@ -13,6 +13,7 @@ mod handshake;
 mod line_socket;
 pub(super) mod mqtt;
 mod native;
+mod raw_events;
 mod unseen;
 
 use std::net::SocketAddr;
@@ -49,7 +50,7 @@ use quorate_transport::websocket::SUBPROTOCOL;
 const JSON_SUBPROTOCOL: &str = "quorate.json.1";
 /// The version of WebSockets (RFC 6455).
 const WEBSOCKET_VERSION: &str = "13";
-/// What is read at once, in bytes. Each connection keeps a buffer of this size, and most of them are idle.
+/// What the library takes from its stream at once, in bytes. Each connection keeps a buffer of this size, and most of them are idle.
 const READ_BYTES: usize = 1_024;
 /// How long a WebSocket from a reverse proxy waits until its client may have another one without a session.
 const ADMISSION_TIME: Duration = Duration::from_secs(30);

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use quorate_domain::id::Position;
+use quorate_protocol::json;
 
 /// Bytes of events that a page may have received and not handled. With more, the node sends no further ones
 /// until the page has reported progress; the session lags meanwhile.
@@ -64,8 +65,8 @@ impl Unseen {
 
 /// The position of the last event in these lines.
 fn last_position(events: &[u8]) -> Option<Position> {
-    let line = events.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
-    let position = line.strip_prefix(HEAD)?.split(|byte| *byte == b'"').next()?;
+    let position =
+        json::last_line(events).strip_prefix(HEAD)?.split(|byte| *byte == b'"').next()?;
     std::str::from_utf8(position).ok()?.parse().ok()
 }
 
@@ -90,6 +91,8 @@ mod tests {
     fn the_last_line_has_the_position() {
         assert_eq!(last_position(&events(78, 100)), Some(at("78.3.2")));
         assert_eq!(last_position(b"{\"p\":\"5.65535\",\"progress\":true}\n"), Some(at("5.65535")));
+        let raw = b"{\"p\":\"5.1\",\"v\":\xff\0\0\0\x0b\n{\"p\":\"9.9\"}\n";
+        assert_eq!(last_position(raw), Some(at("5.1")));
         for other in ["", "\n", "{\"item\":{}}\n", "{\"p\":\"x\"}\n", "{\"p\":\""] {
             assert_eq!(last_position(other.as_bytes()), None, "{other}");
         }

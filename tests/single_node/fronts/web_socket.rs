@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::{SinkExt, StreamExt};
 use quorate::client::{ErrorCode, TopicType, Value as TopicValue};
 use quorate::domain::command::{Command, SetCapacity};
@@ -59,11 +61,16 @@ impl Page {
 
     /// The administrator's page, after its welcome.
     pub(super) async fn log_in(address: SocketAddr, resume: Option<Value>) -> (Self, Value) {
+        Self::log_in_with(address, resume.map(|resume| ("resume", resume))).await
+    }
+
+    /// The same with a further field in the hello.
+    async fn log_in_with(address: SocketAddr, field: Option<(&str, Value)>) -> (Self, Value) {
         let mut page = Self::open(address).await;
         let credentials = json!({ "password": { "principal": "admin", "password": "secret" } });
         let mut hello = json!({ "version": 1, "client": "test", "credentials": credentials });
-        if let Some(resume) = resume {
-            hello["resume"] = resume;
+        if let Some((name, value)) = field {
+            hello[name] = value;
         }
         page.send(&[json!({ "hello": hello })]).await;
         let welcome = page.next_with("welcome").await["welcome"].take();
@@ -76,6 +83,14 @@ impl Page {
         soon(self.socket.send(Message::text(text.join("\n")))).await.unwrap();
     }
 
+    /// Sends a line in a binary message, with `value` as a raw value in place of each `"@"`.
+    async fn send_raw(&mut self, line: &Value, value: &[u8]) {
+        let raw = [&[0xff][..], &(value.len() as u32).to_be_bytes(), value].concat();
+        let line = line.to_string();
+        let parts: Vec<_> = line.split(r#""@""#).map(str::as_bytes).collect();
+        soon(self.socket.send(Message::binary(parts.join(&raw[..])))).await.unwrap();
+    }
+
     /// The next line; none: the node has closed the connection.
     pub(super) async fn next(&mut self) -> Option<Value> {
         while self.lines.is_empty() {
@@ -84,6 +99,7 @@ impl Page {
                     assert!(text.ends_with('\n'), "{text}");
                     self.lines.extend(text.lines().map(|line| serde_json::from_str(line).unwrap()));
                 }
+                Ok(Message::Binary(bytes)) => self.lines.extend(lines_with_raw_values(&bytes)),
                 Ok(Message::Close(_)) | Err(_) => return None,
                 Ok(_) => {}
             }
@@ -100,6 +116,24 @@ impl Page {
             }
         }
     }
+}
+
+/// How [`Page`] shows a raw value.
+fn raw(value: &[u8]) -> Value {
+    json!({ "raw": BASE64.encode(value) })
+}
+
+fn lines_with_raw_values(mut bytes: &[u8]) -> Vec<Value> {
+    let mut text = Vec::new();
+    while let Some(at) = bytes.iter().position(|byte| *byte == 0xff) {
+        let (length, rest) = bytes[at + 1..].split_first_chunk().expect("a value has a length");
+        let (value, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
+        text.extend([&bytes[..at], raw(value).to_string().as_bytes()].concat());
+        bytes = rest;
+    }
+    text.extend(bytes);
+    let lines = serde_json::Deserializer::from_slice(&text).into_iter();
+    lines.map(|line| line.expect("a line is JSON")).collect()
 }
 
 /// A node whose state is at its limit for topics. The topics below `filler` fill it.
@@ -259,6 +293,75 @@ async fn what_is_not_understood_is_answered_under_its_number_or_ends_the_connect
     let mut page = Page::open(address).await;
     page.send(&[json!({ "hello": { "version": 1, "client": "x".repeat(256 * 1024) } })]).await;
     assert_eq!(page.next_with("refused").await["refused"]["code"], 103);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn binary_values_travel_as_bytes_only_for_a_page_that_asks() {
+    let node = Node::start().await;
+    let (_gateway, address) = serve_web(&node).await;
+    let features = Some(("features", json!(4096 + 256 + 8)));
+    let (mut writer, welcome) = Page::log_in_with(address, features.clone()).await;
+    let (mut reader, _) = Page::log_in_with(address, features).await;
+    let (mut plain, plain_welcome) = Page::log_in(address, None).await;
+    assert_eq!((&welcome["features"], plain_welcome.get("features")), (&json!(4096), None));
+    let set = |request: u64, value: Value| {
+        let fields = json!({ "path": "a/b", "add": {}, "value": value });
+        json!({ "n": request, "command": { "set_topic": fields } })
+    };
+    let binary = json!({ "binary": "@" });
+    let mut value: Vec<u8> = (0..=255).cycle().take(100_000).collect();
+    writer.send_raw(&set(1, binary.clone()), &value).await;
+    assert_eq!(writer.next_with("n").await["reply"]["topic"]["created"], true);
+
+    let fetch = json!({ "fetch": { "selector": ">a/b", "values": 0 } });
+    for (page, form) in [(&mut reader, raw(&value)), (&mut plain, json!(BASE64.encode(&value)))] {
+        page.send(&[json!({ "r": 1, "read": { "query": fetch } })]).await;
+        assert!(page.next_with("r").await["reply"]["answer"]["rows"]["rows"][0]["value"] == form);
+        page.send(&[select(1)]).await;
+        assert!(page.next_with("item").await["v"] == form);
+    }
+
+    value.reverse();
+    writer.send_raw(&set(2, binary.clone()), &value).await;
+    assert!(reader.next_with("v").await["v"] == raw(&value));
+    assert!(plain.next_with("v").await["v"] == BASE64.encode(&value));
+
+    // A session gets whole values until it has caught up with the log.
+    let mut request = 2;
+    let delta = loop {
+        request += 1;
+        assert!(request < 50, "no value arrives as a delta");
+        value[50_000..52_000].fill(request as u8);
+        writer.send_raw(&set(request, binary.clone()), &value).await;
+        let mut event = reader.next_with("t").await;
+        if let Value::Array(parts) = event["d"].take()
+            && request > 3
+        {
+            break parts;
+        }
+    };
+    assert!(delta == [json!([0, 50_000]), raw(&value[50_000..52_000]), json!([52_000, 48_000])]);
+
+    let handler = json!({ "register_handler": { "purpose": "requests", "path": "echo" } });
+    reader.send(&[json!({ "n": 2, "command": handler })]).await;
+    while reader.next_with("ok").await["ok"][0] != 2 {}
+    let query = json!({ "request": { "path": "echo", "value": binary } });
+    writer.send_raw(&json!({ "r": 1, "read": { "query": query } }), &value).await;
+    let call = reader.next_with("call").await;
+    assert!(call["asked"]["request"]["value"]["binary"] == raw(&value));
+    let answer = json!({ "call": call["call"], "answer": { "value": binary } });
+    reader.send_raw(&answer, &value[1..]).await;
+    let reply = writer.next_with("r").await;
+    assert!(reply["reply"]["answer"]["response"]["binary"] == raw(&value[1..]));
+
+    writer.send_raw(&set(request + 1, json!({ "string": "@" })), b"text").await;
+    let refused = writer.next_with("refused").await;
+    assert_eq!(refused["n"], request + 1, "{refused}");
+    assert!(refused.to_string().contains("only as a binary value"), "{refused}");
+    soon(writer.socket.send(Message::binary(&b"{\"n\":\xff\0\0\x04\0}\n"[..]))).await.unwrap();
+    assert_eq!(writer.next_with("close").await["close"]["code"], 103);
+    plain.send_raw(&set(2, binary), b"bytes").await;
+    assert_eq!(plain.next_with("close").await["close"]["code"], 103);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,6 +11,7 @@ use crate::context::GatewayContext;
 use crate::delivery::subscriber::Subscriber;
 use crate::permits::ReadPermit;
 use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
+use quorate_domain::topic::specification::TopicType;
 use quorate_protocol::read::{Answer, INLINE_ROWS_MAX, Limit, Query, Read, Row};
 use quorate_runtime::memory::Share;
 use quorate_runtime::memory::{BufferAccount, LARGE_BYTES};
@@ -102,12 +103,13 @@ impl ReadJob {
 
 /// About the size of rows as JSON, in which a control character takes six bytes, and base64 a third more.
 fn json_bytes(rows: &[Row]) -> usize {
-    let texts = rows.iter().filter_map(|row| std::str::from_utf8(row.value.as_ref()?).ok());
+    let texts = rows.iter().filter(|row| row.specification.topic_type != TopicType::Binary.code());
+    let texts = texts.filter_map(|row| row.value.as_ref());
     // Sums of single bytes compile to vector instructions.
     let in_chunk =
         |chunk: &[u8]| chunk.iter().fold(0u8, |sum, byte| sum.wrapping_add(u8::from(*byte < b' ')));
     let escaped: usize =
-        texts.flat_map(|text| text.as_bytes().chunks(128)).map(in_chunk).map(usize::from).sum();
+        texts.flat_map(|text| text.chunks(128)).map(in_chunk).map(usize::from).sum();
     rows_bytes(rows) / 3 * 4 + 5 * escaped
 }
 
