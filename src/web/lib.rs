@@ -45,9 +45,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Extension, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
-use axum::middleware::{from_fn_with_state, map_response_with_state};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde_json::{Value, json};
@@ -61,7 +61,6 @@ use crate::credentials::tickets::Tickets;
 use crate::origin::{Encryption, Origins};
 use crate::pool::SessionPool;
 use crate::problem::{Delayed, Problem};
-use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::node::address::WebAddress;
 use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
@@ -80,9 +79,6 @@ use quorate_transport::Endpoint;
 #[doc(hidden)]
 pub use credentials::fuzzing::fuzz_ticket;
 pub use listener::WebListener;
-
-/// Bytes of a request's body: a value, and what is written around it.
-const BODY_BYTES_MAX: usize = VALUE_BYTES_MAX + 64 * 1024;
 
 /// The parts that all HTTP requests share.
 #[derive(Debug)]
@@ -159,6 +155,7 @@ impl WebListener {
     }
 }
 
+/// Each layer clones and boxes all layers within it for every request, so there are as few as possible.
 fn router(context: &Arc<WebContext>) -> Router {
     let guarded = Router::new()
         .route("/v1/ws", get(socket::upgrade))
@@ -169,10 +166,9 @@ fn router(context: &Arc<WebContext>) -> Router {
         .merge(rest::routes())
         .fallback(unknown_address)
         .method_not_allowed_fallback(other_method)
-        .layer(from_fn_with_state(Arc::clone(context), origin::guard))
-        .layer(map_response_with_state(Arc::clone(context), end_failure));
+        .layer(from_fn_with_state(Arc::clone(context), guard));
     let routes = assets::routes().method_not_allowed_fallback(other_method).merge(guarded);
-    routes.layer(DefaultBodyLimit::max(BODY_BYTES_MAX)).with_state(Arc::clone(context))
+    routes.with_state(Arc::clone(context))
 }
 
 /// The hello of a session that the node opens on behalf of HTTP requests. It cannot be resumed: a client that returns
@@ -244,17 +240,17 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
     }
 }
 
-/// Counts requests that have failed, and delays the answers that are marked so.
-async fn end_failure(
-    State(context): State<Arc<WebContext>>,
-    Extension(connection): Extension<Arc<ClientConnection>>,
-    response: Response,
-) -> Response {
+/// Checks the origin of a request, counts it if it fails, and delays the answers that are marked so.
+async fn guard(State(context): State<Arc<WebContext>>, request: Request, next: Next) -> Response {
+    let connection = request.extensions().get::<Arc<ClientConnection>>().cloned();
+    let response = origin::guard(&context.origins, request, next).await;
     let status = response.status();
     if status.is_client_error() || status.is_server_error() {
         metrics::web_request_failed(status.as_u16());
     }
-    if response.extensions().get::<Delayed>().is_some() {
+    if let Some(connection) = connection
+        && response.extensions().get::<Delayed>().is_some()
+    {
         connection.delay_refusal(&context.gateway).await;
     }
     response

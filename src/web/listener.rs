@@ -10,7 +10,8 @@
 //! | a connection on which nothing moves | `client_stream.rs` |
 //! | an answer over HTTP/2 that is not read | `GatewayLimits::body_timeout`, `unread.rs` |
 //! | a connection whose client broke a limit | [`REFUSED_PAUSE`](tcp::REFUSED_PAUSE) |
-//! | body of a request: time and bytes | `GatewayLimits::body_timeout`, [`BODY_BYTES_MAX`](super::BODY_BYTES_MAX) |
+//! | body of a request: time and bytes | `GatewayLimits::body_timeout`, the size that its route allows |
+//! | time of a worker for one end user | [`UserTurns`] |
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -37,6 +38,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::WebContext;
 use crate::client_stream::request_memory::{self, RequestMemory};
+use crate::client_stream::turns::UserTurns;
 use crate::client_stream::{BODIES_MAX, ClientConnection, ClientWatcher};
 use crate::origin::Encryption;
 use crate::problem::Problem;
@@ -268,6 +270,11 @@ impl Server {
             if version < Version::HTTP_2 {
                 connection.expect_body(request.body().size_hint().upper());
             }
+            let is_shared = version == Version::HTTP_2 || connection.permit().network().is_none();
+            let turns = is_shared.then(Arc::<UserTurns>::default);
+            if let Some(turns) = &turns {
+                request.extensions_mut().insert(Arc::clone(turns));
+            }
             let gateway = Arc::clone(&web.gateway);
             let upgrade = request.headers().get(header::UPGRADE);
             let is_websocket =
@@ -307,7 +314,12 @@ impl Server {
                 let permit = connection.permit();
                 let mut response = if has_host {
                     let _work = connection.begin_work();
-                    gateway.await_login(Some(&permit), pin!(router.call(request))).await?
+                    let handling = pin!(router.call(request));
+                    let handling = pin!(gateway.await_login(Some(&permit), handling));
+                    match &turns {
+                        Some(turns) => turns.run(|it| gateway.turns(it), handling).await?,
+                        None => handling.await?,
+                    }
                 } else {
                     metrics::web_request_failed(StatusCode::BAD_REQUEST.as_u16());
                     let text = "a request must have exactly one Host header";
@@ -421,7 +433,7 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
     let deadline = loop {
         tokio::select! {
             never = &mut making_way => match never {},
-            ended = connection.as_mut() => {
+            ended = client.turns.run(|it| gateway.turns(it), connection.as_mut()) => {
                 if ended.as_ref().is_err_and(hyper::Error::is_timeout) && client.awaits_first_request() {
                     metrics::handshake_failed(EDGE);
                 }
@@ -446,6 +458,7 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
         }
     };
     shut_down(connection.as_mut());
+    let connection = client.turns.run(|it| gateway.turns(it), connection);
     tokio::select! {
         _ended = tokio::time::timeout_at(deadline, connection) => {}
         () = reset => {}

@@ -4,15 +4,13 @@
 //! come from programs, and from a browser only for pages of the same origin.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use tokio::sync::watch;
 
-use crate::WebContext;
 use crate::problem::{Delayed, Problem};
 use quorate_domain::node::address::WebAddress;
 use quorate_protocol::ErrorCode;
@@ -118,12 +116,8 @@ impl Origins {
 }
 
 /// Refuses requests of other pages, and lets the browser show its page the answers to allowed ones.
-pub(super) async fn guard(
-    State(context): State<Arc<WebContext>>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    match context.origins.sender_at(request.uri().path(), request.headers()) {
+pub(super) async fn guard(origins: &Origins, mut request: Request, next: Next) -> Response {
+    match origins.sender_at(request.uri().path(), request.headers()) {
         Some(Sender::Own) => {}
         // Cookies do not depend on the port: the browser sends that of the console with requests of every page on the
         // same machine, or below the same domain. Such a page has to show credentials.
@@ -142,12 +136,15 @@ pub(super) async fn guard(
     let origin = headers.get(header::ORIGIN).cloned();
     let asks_first = *request.method() == Method::OPTIONS
         && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
+    let is_cacheable = request.method().is_safe();
     let mut response = match asks_first {
         true => StatusCode::NO_CONTENT.into_response(),
         false => next.run(request).await,
     };
     let headers = response.headers_mut();
-    headers.append(header::VARY, HeaderValue::from_static("Origin"));
+    if is_cacheable {
+        headers.append(header::VARY, HeaderValue::from_static("Origin"));
+    }
     let mut say = |name: HeaderName, value| {
         headers.insert(name, HeaderValue::from_static(value));
     };

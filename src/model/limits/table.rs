@@ -147,8 +147,6 @@ limits! {
         "logins of one kind in progress (a ninth of them from one address)", "retry later";
     PasswordChecks = "password_checks", Item("address"), Fixed(256),
         "waiting password checks", "retry later, or log in with tokens";
-    HttpRequestRate = "http_request_rate", Principal, Fixed(2_000),
-        "HTTP requests a second to one node", "send many values in one request";
     TicketRate = "ticket_rate", Principal, Fixed(8),
         "own tickets a second", "request tickets for named users";
     UnusedTickets = "unused_tickets", Principal, Fixed(512),

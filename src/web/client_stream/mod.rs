@@ -2,6 +2,7 @@
 
 pub(crate) mod idle;
 pub(crate) mod request_memory;
+pub(crate) mod turns;
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,6 +15,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
+use crate::client_stream::turns::UserTurns;
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
 use quorate_domain::limits::{ClientClass, Limit};
@@ -61,6 +63,8 @@ pub(super) struct ClientConnection {
     session: Mutex<Option<SessionId>>,
     gives_way: Arc<Notify>,
     retired: Notify,
+    /// A request uses these unless it has others among its extensions.
+    pub(super) turns: UserTurns,
     _placement: Placement,
 }
 
@@ -86,6 +90,7 @@ impl ClientConnection {
             session: Mutex::default(),
             gives_way: Arc::default(),
             retired: Notify::new(),
+            turns: UserTurns::default(),
             _placement: Placement::default(),
         }
     }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::WebContext;
 use crate::credentials::ticket_calls::{TicketCall, call};
@@ -26,6 +26,7 @@ pub(crate) async fn issue(
     principal: &str,
     account: &Account,
 ) -> Result<String, Problem> {
+    let place = account.travelling_ticket().await;
     let replication = &web.gateway.replication;
     let voters = voters(web);
     let can_share = replication.quorum().borrow().is_quorate();
@@ -37,8 +38,12 @@ pub(crate) async fn issue(
             // The local entry only counts towards the principal's limit. It must not become a further copy by a promotion.
             web.tickets.apply(&name, Use::Session);
         }
-        let answers =
-            send(web, &voters, &TicketCall { name, asked: Use::Confirm, copy: Some(copy) });
+        let answers = send(
+            web,
+            &voters,
+            &TicketCall { name, asked: Use::Confirm, copy: Some(copy) },
+            place.as_ref(),
+        );
         if majority(answers, count).await == Some(Used::Done) {
             return Ok(ticket.text());
         }
@@ -50,10 +55,16 @@ pub(crate) async fn issue(
 /// Uses a ticket that was sent to `count` voters; `None` if too few of them answer.
 pub(super) async fn ask(web: &WebContext, count: u8, name: Name, asked: Use) -> Option<Used> {
     let voters = voters(web);
-    let used = majority(send(web, &voters, &TicketCall { name, asked, copy: None }), count).await;
+    let used =
+        majority(send(web, &voters, &TicketCall { name, asked, copy: None }, None), count).await;
     if let (Use::Claim(number), None) = (asked, &used) {
         // The client will retry, and then needs the copies that this attempt has claimed.
-        drop(send(web, &voters, &TicketCall { name, asked: Use::Release(number), copy: None }));
+        drop(send(
+            web,
+            &voters,
+            &TicketCall { name, asked: Use::Release(number), copy: None },
+            None,
+        ));
     }
     used
 }
@@ -64,11 +75,13 @@ fn voters(web: &WebContext) -> Vec<NodeId> {
     members.filter(|(_, member)| member.role == MemberRole::Voter).map(|(id, _)| id).collect()
 }
 
-/// The calls continue when nobody waits for them any more, so that slower voters stay up to date.
+/// The calls continue when nobody waits for them any more, so that slower voters stay up to date. They keep `place`
+/// until they end.
 fn send(
     web: &WebContext,
     voters: &[NodeId],
     question: &TicketCall,
+    place: Option<&Arc<OwnedSemaphorePermit>>,
 ) -> mpsc::Receiver<Option<Used>> {
     let (sender, answers) = mpsc::channel(voters.len().max(1));
     for &voter in voters {
@@ -79,9 +92,10 @@ fn send(
         }
         let gateway = Arc::clone(&web.gateway);
         let sender = sender.clone();
-        let question = question.clone();
+        let (question, place) = (question.clone(), place.cloned());
         web.gateway.supervisor.spawn("ticket call", async move {
             let _unwanted = sender.try_send(call(&gateway.replication, voter, question).await);
+            drop(place);
         });
     }
     answers

@@ -15,7 +15,6 @@ use crate::events::record::RECORDS;
 use crate::events::text::EventText;
 use crate::events::writer::EventWriter;
 use crate::events::{RETRY_MS, last_event};
-use crate::pool::Taken;
 use crate::problem::Problem;
 use crate::{WebContext, http_hello, open_in_turn, open_session};
 use quorate_domain::id::Position;
@@ -269,7 +268,6 @@ async fn admit(
         let principal = view.session(session.id()).map(Record::principal).unwrap_or_default();
         context.pool.account(principal, &asked.client, now)
     };
-    account.take(Taken::Request, now)?;
     if let Some(memory) = &asked.memory {
         memory.charge(MemoryClaim::new(gateway, session.buffers().holder())).await?;
     }

@@ -1,4 +1,4 @@
-//! What one principal takes of the web listener: requests, tickets, log-ins and event streams. Clients
+//! What one principal takes of the web listener: bodies, tickets, log-ins and event streams. Clients
 //! without a principal are counted by their network.
 
 use std::net::IpAddr;
@@ -14,12 +14,13 @@ use quorate_protocol::ErrorCode;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
-/// Requests of one principal.
-const REQUESTS: Quota = Quota { count: 4_000, per_s: Limit::HttpRequestRate.fixed() as u32 };
 /// Tickets that one principal draws.
 const TICKETS: Quota = Quota { count: 64, per_s: Limit::TicketRate.fixed() as u32 };
 /// Valid tickets of one principal: more than it draws in the time for which an unused one is valid.
 const PRINCIPAL_TICKETS_MAX: usize = Limit::UnusedTickets.fixed();
+/// Tickets of one principal that are on their way to the voters. Further ones wait, because the calls to a stalled voter outlast
+/// their requests.
+const TRAVELLING_TICKETS_MAX: usize = 4_096;
 /// Log-ins of one principal, each of which adds a token to the rules; the rate is per minute.
 const LOG_INS: Quota = Quota { count: 16, per_s: Limit::ConsoleLoginRate.fixed() as u32 };
 /// Open event streams of one principal: an office may be behind one, with several pages at each desk.
@@ -42,7 +43,6 @@ const RATED_ACCOUNTS_MAX: usize = 16_384;
 /// Something of which a principal may take so much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Taken {
-    Request,
     Ticket,
     /// A token of the console.
     LogIn,
@@ -55,6 +55,7 @@ pub(crate) struct Account {
     used: Mutex<Used>,
     streams: Arc<Semaphore>,
     valid_tickets: Arc<Semaphore>,
+    travelling_tickets: Arc<Semaphore>,
     bodies: Arc<Semaphore>,
     small_bodies: Arc<Semaphore>,
     values: Arc<Semaphore>,
@@ -66,7 +67,6 @@ pub(crate) type ValueRoom = Arc<OwnedSemaphorePermit>;
 
 #[derive(Debug, Default)]
 struct Used {
-    requests: RateLimiter,
     tickets: RateLimiter,
     log_ins: RateLimiter,
 }
@@ -135,6 +135,7 @@ impl Account {
             used,
             streams,
             valid_tickets,
+            travelling_tickets: Arc::new(Semaphore::new(TRAVELLING_TICKETS_MAX)),
             bodies,
             small_bodies,
             values,
@@ -147,9 +148,8 @@ impl Account {
     /// [`Problem`]: it is too much for now.
     pub(crate) fn take(&self, what: Taken, now: Instant) -> Result<(), Problem> {
         let mut used = self.used.lock();
-        let Used { requests, tickets, log_ins } = &mut *used;
+        let Used { tickets, log_ins } = &mut *used;
         let (limiter, quota, time, unit) = match what {
-            Taken::Request => (requests, REQUESTS, now, 1),
             Taken::Ticket => (tickets, TICKETS, now, 1),
             Taken::LogIn => (log_ins, LOG_INS, self.in_minutes(now), 60),
         };
@@ -158,7 +158,6 @@ impl Account {
         }
         let wait = limiter.next_at(quota).map(|at| at.saturating_duration_since(time) * unit);
         let limit = match what {
-            Taken::Request => Limit::HttpRequestRate,
             Taken::Ticket => Limit::TicketRate,
             Taken::LogIn => Limit::ConsoleLoginRate,
         };
@@ -174,6 +173,12 @@ impl Account {
     /// The right to one more valid ticket; none if there are too many.
     pub(crate) fn hold_ticket(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.valid_tickets).try_acquire_owned().ok()
+    }
+
+    /// Waits until one more ticket may be sent to the voters.
+    pub(crate) async fn travelling_ticket(&self) -> Option<Arc<OwnedSemaphorePermit>> {
+        // It is never closed.
+        Arc::clone(&self.travelling_tickets).acquire_owned().await.ok().map(Arc::new)
     }
 
     /// Waits until one more large body, or long line, may be received.
@@ -206,18 +211,17 @@ impl Account {
         self.created + now.saturating_duration_since(self.created) / 60
     }
 
-    /// Whether it has open streams or valid tickets, which keep their permits and not the account.
+    /// Whether it has open streams or tickets, which keep their permits and not the account.
     fn is_held(&self) -> bool {
         self.streams.available_permits() < STREAMS_MAX
             || self.valid_tickets.available_permits() < PRINCIPAL_TICKETS_MAX
+            || self.travelling_tickets.available_permits() < TRAVELLING_TICKETS_MAX
     }
 
     /// Whether its rates allow as much as the rates of a new account.
     fn has_whole_bursts(&self, now: Instant) -> bool {
         let used = self.used.lock();
-        used.requests.is_idle(now)
-            && used.tickets.is_idle(now)
-            && used.log_ins.is_idle(self.in_minutes(now))
+        used.tickets.is_idle(now) && used.log_ins.is_idle(self.in_minutes(now))
     }
 }
 
@@ -236,7 +240,6 @@ mod tests {
             let account = accounts.of(principal, network, now);
             (0..10_000).take_while(|_| account.take(what, now).is_ok()).count()
         };
-        assert_eq!(taken("ann", Taken::Request, now), REQUESTS.count as usize);
         assert_eq!(taken("ann", Taken::LogIn, now), LOG_INS.count as usize);
         assert_eq!(taken("", Taken::Ticket, now), TICKETS.count as usize);
         assert_eq!(taken("bob", Taken::Ticket, now), TICKETS.count as usize);
@@ -244,7 +247,6 @@ mod tests {
         assert_eq!((refused.status.as_u16(), refused.retry_ms), (429, Some(60_000)));
         let later = now + Duration::from_secs(60);
         assert_eq!(taken("ann", Taken::LogIn, later), 1);
-        assert_eq!(taken("ann", Taken::Request, later), REQUESTS.count as usize);
     }
 
     #[test]
@@ -291,6 +293,20 @@ mod tests {
         assert_eq!(received.len(), SMALL_BODIES_MAX);
         assert!(ann.large_body().await.is_some());
         received.pop();
+        assert!(next().await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tickets_on_their_way_to_the_voters_are_bounded() {
+        let (accounts, now) = (Accounts::default(), Clock::system().now());
+        let ann = accounts.of("ann", None, now);
+        let next = || tokio::time::timeout(Duration::from_secs(9), ann.travelling_ticket());
+        let mut sent = Vec::new();
+        while let Ok(place) = next().await {
+            sent.push(place);
+        }
+        assert_eq!((sent.len(), ann.is_held()), (TRAVELLING_TICKETS_MAX, true));
+        sent.pop();
         assert!(next().await.is_ok());
     }
 

@@ -426,7 +426,7 @@ impl Driver {
     fn answer(&mut self, request: u64, mut outcome: Result<CommandAnswer, Failure>) {
         if let Some(waiting) = self.commands.answered(request) {
             if let (Order::Keyed(keyed), Ok(answer)) = (&waiting.order, &mut outcome) {
-                let view = self.context.replication.view();
+                let view = self.context.replication.shared_view();
                 answer.is_replayed = view
                     .keyed_answer(keyed.0)
                     .is_some_and(|first| first.sender != (self.session.id(), request));

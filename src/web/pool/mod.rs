@@ -124,16 +124,17 @@ impl SessionPool {
         self.accounts.of(principal, client.network, now)
     }
 
-    /// The session for these credentials. A new one opens while requests wait for it already.
+    /// The session for these credentials, which have this [tag](Self::tag). A new one opens while requests wait for it already.
     fn find(
         &self,
         web: &WebContext,
         client: &ClientAddress,
         credentials: &Credentials,
+        tag: [u8; 32],
     ) -> Result<PooledSession, Problem> {
         check_rules(&web.gateway)?;
-        let (context, tag) = (&web.gateway, self.tag(client, credentials)?);
-        let (view, now) = (context.replication.view(), context.clock.now());
+        let context = &web.gateway;
+        let (view, now) = (context.replication.shared_view(), context.clock.now());
         let security = view.configuration().security();
         let mut pool = self.lock();
         if let Some(pooled) = pool.get_mut(&tag)

@@ -15,9 +15,10 @@ use super::download::Download;
 use crate::WebContext;
 use crate::client_stream::ClientConnection;
 use crate::client_stream::request_memory::RequestMemory;
+use crate::client_stream::turns::UserTurns;
 use crate::credentials::credentials_of;
 use crate::pool::PooledSession;
-use crate::pool::accounts::{Account, Taken, ValueRoom};
+use crate::pool::accounts::{Account, ValueRoom};
 use crate::pool::driver::{Answer, Asked, CommandAnswer, Failure, Order, Page, outcome_unknown};
 use crate::problem::Problem;
 use quorate_domain::command::authorize::authorize;
@@ -26,7 +27,6 @@ use quorate_domain::id::{Index, SessionId};
 use quorate_domain::limits::Limit;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::topic::path::TopicPath;
-use quorate_domain::topic::record::Topic;
 use quorate_domain::topic::specification::TopicType;
 use quorate_gateway::context::Turns;
 use quorate_gateway::context::memory_claim::MemoryClaim;
@@ -49,6 +49,8 @@ pub(crate) struct Requester {
     context: Arc<WebContext>,
     client: ClientAddress,
     credentials: Credentials,
+    /// The key of the credentials in the pool.
+    tag: [u8; 32],
     /// The session that was open last.
     caller: PooledSession,
     /// Version of the rules by which the credentials were valid last.
@@ -58,6 +60,8 @@ pub(crate) struct Requester {
     /// The idempotency key that [`Self::command`] sends.
     pub(crate) key: Option<RequestKey>,
     socket: Option<SocketAccount>,
+    /// The whole connection runs in the turns of the requester, and not only the handler.
+    has_connection_turns: bool,
 }
 
 /// A change that a session has been given.
@@ -81,23 +85,25 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
         let credentials = shown.unwrap_or(Credentials::Anonymous);
         let client = context.client(remote);
         let rules = version_of_rules(context);
-        let caller = context.pool.find(context, &client, &credentials)?;
+        let tag = context.pool.tag(&client, &credentials)?;
+        let caller = context.pool.find(context, &client, &credentials, tag)?;
+        let request_turns = parts.extensions.get::<Arc<UserTurns>>();
         let mut requester = Self {
             context: Arc::clone(context),
             client,
             credentials,
+            tag,
             caller,
             rules,
             freshness: (Level::Local, None),
             key: None,
             socket: None,
+            has_connection_turns: request_turns.is_none(),
         };
         // Before that nothing is read of the body, and the answer says nothing about topics.
         requester.open().await?;
-        if let Some(account) = requester.account() {
-            account.take(Taken::Request, context.gateway.clock.now())?;
-        }
-        if let Some(connection) = parts.extensions.get::<Arc<ClientConnection>>() {
+        let connection = parts.extensions.get::<Arc<ClientConnection>>();
+        if let Some(connection) = connection {
             if let Some(admitted) = requester.caller.admitted.get() {
                 connection.count_for(&context.gateway, admitted.session)?;
             }
@@ -106,6 +112,10 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
         }
         if let Some(memory) = parts.extensions.get::<Arc<RequestMemory>>() {
             memory.charge(requester.claim()?).await?;
+        }
+        let turns = request_turns.map(Arc::as_ref).or_else(|| connection.map(|it| &it.turns));
+        if let Some((turns, admitted)) = turns.zip(requester.caller.admitted.get()) {
+            turns.enter(&admitted.buffers).await;
         }
         Ok(requester)
     }
@@ -140,10 +150,15 @@ impl Requester {
         Download::new(self.caller.admitted.get().map(|admitted| &admitted.buffers), body)
     }
 
-    /// The requester's share of the worker, for the work on large bodies and answers.
+    /// The requester's share of the worker, for a task that its handler spawns. The handler already runs in these turns.
     pub(crate) fn turns(&self) -> Turns {
         let admitted = self.caller.admitted.get();
         admitted.map(|it| self.context.gateway.turns(&it.buffers)).unwrap_or_default()
+    }
+
+    /// The turns for producing the body of a response after its handler has returned.
+    pub(crate) fn body_turns(&self) -> Turns {
+        if self.has_connection_turns { Turns::default() } else { self.turns() }
     }
 
     /// The memory for one body of the requester.
@@ -181,7 +196,7 @@ impl Requester {
         let rules = version_of_rules(&self.context);
         let is_valid = self.is_open() && (rules == self.rules || self.is_admitted()?);
         if !is_valid {
-            let ((), caller) = self.ask(Asked::Open).await?;
+            let ((), caller) = Box::pin(self.ask(Asked::Open)).await?;
             // Two sessions would not keep the order of what was submitted.
             if !self.is_open() {
                 let ended = tokio::time::timeout(ANSWER_TIME, self.caller.ended()).await;
@@ -199,26 +214,37 @@ impl Requester {
 
     /// Whether the pool has a session for the credentials, which are valid by the newest rules then.
     fn is_admitted(&self) -> Result<bool, Problem> {
-        let caller = self.context.pool.find(&self.context, &self.client, &self.credentials)?;
+        let caller =
+            self.context.pool.find(&self.context, &self.client, &self.credentials, self.tag)?;
         Ok(caller.admitted.get().is_some())
     }
 
     /// The type of the topic at a path, as far as this node knows it, and the requester may.
     #[must_use]
     pub(crate) fn type_at(&self, path: &TopicPath) -> Option<TopicType> {
+        self.type_if(path, |_| true)
+    }
+
+    /// As [`Self::type_at`], but only for a type that matters, which saves checking the permissions for the others.
+    pub(crate) fn type_if(
+        &self,
+        path: &TopicPath,
+        matters: impl FnOnce(TopicType) -> bool,
+    ) -> Option<TopicType> {
         let gateway = &self.context.gateway;
-        let view = gateway.replication.view();
+        let view = gateway.replication.shared_view();
+        let topic_type = Some(view.topic_at(path)?.topic_type()).filter(|it| matters(*it))?;
         let session = view.session(self.caller.admitted.get()?.session)?;
         let (rights, asked) =
             (gateway.credentials.rights.of(&view, session), OpenTopic { path: path.clone() });
         let asked = Command::OpenTopic(asked);
         authorize(&asked, &rights, session.principal(), view.topics()).ok()?;
-        view.topic_at(path).map(Topic::topic_type)
+        Some(topic_type)
     }
 
     /// The digests of an idempotency key of the requester's principal.
     pub(crate) fn key_for(&self, key: &[u8], request: &[&[u8]]) -> Result<RequestKey, Problem> {
-        let view = self.context.gateway.replication.view();
+        let view = self.context.gateway.replication.shared_view();
         let session =
             self.caller.admitted.get().and_then(|admitted| view.session(admitted.session));
         request_key(session.ok_or_else(not_sent)?.principal(), key, request)
@@ -228,7 +254,7 @@ impl Requester {
     /// Whether the session may fetch this path. Refused fetches count against it.
     pub(crate) fn may_fetch(&self, path: &TopicPath) -> bool {
         let gateway = &self.context.gateway;
-        let view = gateway.replication.view();
+        let view = gateway.replication.shared_view();
         let session =
             self.caller.admitted.get().and_then(|admitted| view.session(admitted.session));
         session.is_some_and(|session| {
@@ -328,9 +354,9 @@ impl Requester {
         &self,
         asked: impl Fn(Answer<T>) -> Asked,
     ) -> Result<(T, PooledSession), Problem> {
-        let Self { context, client, credentials, .. } = self;
+        let Self { context, client, credentials, tag, .. } = self;
         for _ in 0..ATTEMPTS_MAX {
-            let caller = context.pool.find(context, client, credentials)?;
+            let caller = context.pool.find(context, client, credentials, *tag)?;
             let (answer, received) = oneshot::channel();
             match caller.requests.try_send(asked(answer)) {
                 Ok(()) => {}
@@ -376,7 +402,7 @@ impl Submitted {
 
 /// A number that rises with each version of the rules, and with each logout from the console.
 fn version_of_rules(context: &WebContext) -> u64 {
-    let view = context.gateway.replication.view();
+    let view = context.gateway.replication.shared_view();
     view.configuration().security().version() + view.configuration().logins().last_logout()
 }
 

@@ -9,7 +9,6 @@ use std::io::{self, BufRead, Read};
 use axum::body::{Body, BodyDataStream};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf as _, Bytes};
 use flate2::bufread::MultiGzDecoder;
@@ -27,10 +26,10 @@ const GZIP: &str = "gzip";
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Decompressed;
 
-/// Has handlers read a compressed body as if it had come plain.
-pub(super) async fn decompress(mut request: Request, next: Next) -> Response {
+/// Has handlers read a compressed body as if it had come plain. Returns the refusal if the node cannot read its coding.
+pub(super) fn decompress(request: &mut Request) -> Option<Response> {
     if let Err(problem) = check_transfer_coding(request.headers()) {
-        return problem.into_response();
+        return Some(problem.into_response());
     }
     match is_compressed(request.headers()) {
         Ok(false) => {}
@@ -39,16 +38,16 @@ pub(super) async fn decompress(mut request: Request, next: Next) -> Response {
             headers.remove(header::CONTENT_ENCODING);
             headers.remove(header::CONTENT_LENGTH);
             request.extensions_mut().insert(Decompressed);
-            request = request.map(decompressed);
+            *request.body_mut() = decompressed(std::mem::take(request.body_mut()));
         }
         Err(problem) => {
             let mut refusal = problem.into_response();
             let known = HeaderValue::from_static(GZIP);
             refusal.headers_mut().insert(header::ACCEPT_ENCODING, known);
-            return refusal;
+            return Some(refusal);
         }
     }
-    next.run(request).await
+    None
 }
 
 /// Refuses a transfer coding beside `chunked` (RFC 9112 §6.1): the HTTP library passes such a body on undecoded.

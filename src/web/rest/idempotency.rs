@@ -46,7 +46,7 @@ pub(super) fn first_answer(
     requester: &Requester,
     refused: Problem,
 ) -> Result<CommandAnswer, Problem> {
-    let view = requester.context().gateway.replication.view();
+    let view = requester.context().gateway.replication.shared_view();
     let first = requester.key.and_then(|key| view.keyed_answer(key).filter(|it| it.key == key));
     let first = first.ok_or(refused)?;
     let reply = match first.outcome {

@@ -89,8 +89,8 @@ pub(super) async fn ticket(
     let shown = credentials_of(&headers, context.log_in_cookie())?;
     let credentials = shown.unwrap_or(Credentials::Anonymous);
     let client = context.client(remote);
-    // A backend requests a ticket for every visitor.
-    let taken = if user.is_some() { Taken::Request } else { Taken::Ticket };
+    // A backend requests a ticket for every visitor, so these tickets have no rate.
+    let taken = user.is_none().then_some(Taken::Ticket);
     let shown = check(&context, &client, &credentials, taken).await?;
     if user.is_none() {
         let view = gateway.replication.view();
@@ -155,7 +155,7 @@ pub(super) async fn log_in(
     let LogIn { principal, password } = serde_json::from_slice(&body).map_err(malformed)?;
     let client = context.client(remote);
     let credentials = Credentials::Password { principal, password };
-    let shown = check(&context, &client, &credentials, Taken::LogIn).await?;
+    let shown = check(&context, &client, &credentials, Some(Taken::LogIn)).await?;
     // No logout could reach the token of a cookie that has been replaced.
     if let Some(secret) = context.log_in_cookie().token(&headers).and_then(Secret::read) {
         reads::console_login::log_out(gateway, &hexadecimal(&secret.hash())).await?;
@@ -265,7 +265,7 @@ async fn check(
     context: &Arc<WebContext>,
     client: &ClientAddress,
     credentials: &Credentials,
-    what: Taken,
+    what: Option<Taken>,
 ) -> Result<Authenticated, Problem> {
     let gateway = &context.gateway;
     let patience = gateway.limits.handshake_timeout;
@@ -281,8 +281,10 @@ async fn check(
     };
     let checked = gateway.supervisor.complete("web log-in", checking).await;
     let shown = checked.map_err(|_| Problem::of(ErrorCode::Draining))??;
-    let now = gateway.clock.now();
-    context.pool.account(&shown.principal, client, now).take(what, now)?;
+    if let Some(what) = what {
+        let now = gateway.clock.now();
+        context.pool.account(&shown.principal, client, now).take(what, now)?;
+    }
     Ok(shown)
 }
 

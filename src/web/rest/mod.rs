@@ -83,17 +83,34 @@ pub(crate) fn routes() -> Router<Arc<WebContext>> {
         .route("/v1/login", post(log_in::log_in))
         .route("/v1/logout", post(log_in::log_out))
         .route("/openapi.json", get(|| async { json_text(DESCRIPTION) }))
-        .layer(from_fn(body_encoding::decompress))
-        .layer(from_fn(refuse_unused_headers))
-        .layer(from_fn(without_dialog))
+        .layer(from_fn(prepare))
+}
+
+/// Does what all these routes have in common.
+async fn prepare(mut request: Request, next: Next) -> Response {
+    if let Err(problem) = refuse_unused_headers(&request) {
+        return problem.into_response();
+    }
+    if let Some(refusal) = body_encoding::decompress(&mut request) {
+        return refusal;
+    }
+    let is_script = request.headers().get(SEC_FETCH_MODE).is_some_and(|mode| mode != "navigate");
+    let mut response = next.run(request).await;
+    // A browser that is asked for a password opens a dialog, even if a script has sent the request. So a script is asked for
+    // something that browsers do not know.
+    if is_script && response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static("Bearer realm=\"quorate\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    response
 }
 
 /// Refuses a write with a key, a delay or a condition that its route would ignore, because the sender relies on it.
-async fn refuse_unused_headers(request: Request, next: Next) -> Result<Response, Problem> {
+fn refuse_unused_headers(request: &Request) -> Result<(), Problem> {
     let (method, path, headers) = (request.method(), request.uri().path(), request.headers());
     let has = |name: &str| !method.is_safe() && headers.contains_key(name);
     let is_of_topic = path.starts_with(TOPICS);
-    if has(idempotency::KEY) && !is_of_topic && path != "/v1/transactions" {
+    if !is_of_topic && path != "/v1/transactions" && has(idempotency::KEY) {
         let text = "only a transaction or a write to one topic takes the header Idempotency-Key; remove it, or, for \
                     /v1/updates, put the field key into each line";
         return Err(Problem::new(ErrorCode::InvalidKey, text));
@@ -102,24 +119,11 @@ async fn refuse_unused_headers(request: Request, next: Next) -> Result<Response,
         let text = "only POST to one topic takes a delay as an HTTP header, so use that";
         return Err(Problem::new(ErrorCode::InvalidDelay, text));
     }
-    if (has("if-match") || has("if-none-match")) && path == "/v1/updates" {
+    if path == "/v1/updates" && (has("if-match") || has("if-none-match")) {
         let text = "/v1/updates has no conditional headers; use PUT or a transaction";
         return Err(Problem::new(ErrorCode::InvalidConstraint, text));
     }
-    Ok(next.run(request).await)
-}
-
-/// A browser that is asked for a password opens a dialog, even if a script has sent the request. So a script
-/// is asked for something that browsers do not know.
-async fn without_dialog(request: Request, next: Next) -> Response {
-    let mode = request.headers().get(SEC_FETCH_MODE);
-    let is_script = mode.is_some_and(|mode| mode != "navigate");
-    let mut response = next.run(request).await;
-    if is_script && response.status() == StatusCode::UNAUTHORIZED {
-        let challenge = HeaderValue::from_static("Bearer realm=\"quorate\"");
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
-    }
-    response
+    Ok(())
 }
 
 /// An answer in JSON.
@@ -129,7 +133,7 @@ fn json(body: &impl Serialize) -> Response {
 
 fn json_text(body: impl Into<Body>) -> Response {
     let body: Body = body.into();
-    ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+    ([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], body).into_response()
 }
 
 /// Waits for a body, or for a part of it.

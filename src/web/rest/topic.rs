@@ -1,11 +1,10 @@
 //! One topic: `GET`, `PUT`, `PATCH`, `POST` and `DELETE /v1/topics/{path}`.
 
-use std::pin::pin;
 use std::str::FromStr as _;
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::extract::Extension;
+use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -89,15 +88,12 @@ pub(super) async fn fetch(
 
 /// `PUT` sets the value, and adds the topic if it is missing. `PATCH` applies a JSON patch. `POST` publishes the value as a
 /// message.
-pub(super) async fn write(
-    method: Method,
-    mut requester: Requester,
-    Extension(connection): Extension<Arc<ClientConnection>>,
-    decompressed: Option<Extension<Decompressed>>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Response, Problem> {
+pub(super) async fn write(mut requester: Requester, request: Request) -> Result<Response, Problem> {
+    // Extractors would clone these parts.
+    let (Parts { method, uri, headers, extensions, .. }, body) = request.into_parts();
+    let connection = extensions
+        .get::<Arc<ClientConnection>>()
+        .ok_or_else(|| Problem::of(ErrorCode::Internal))?;
     let path = topic_path(uri.path(), TOPICS)?;
     if headers.contains_key(header::CONTENT_RANGE) {
         let text = "a value cannot be set in parts: send the whole value, without Content-Range";
@@ -112,24 +108,22 @@ pub(super) async fn write(
     let (upload, place) = requester.upload_in_turn(in_memory.is_some()).await?;
     let gateway = &requester.context().gateway;
     let reading = whole(upload, gateway.limits.body_timeout, body, VALUE_BYTES_MAX);
-    let body = requester.turns().run(pin!(reading)).await?.ok_or_else(|| {
+    let body = reading.await?.ok_or_else(|| {
         let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
         Problem::new(ErrorCode::ValueTooLarge, text)
     })?;
     let room = in_turn(limits::Limit::HttpValueBytes, account.room(body.len())).await?;
     drop(place);
     adopt_key(&mut requester, &method, &uri, &headers, &body).await?;
-    let turns = requester.turns();
     if method == Method::POST {
-        let published =
-            turns.run(pin!(publish(&mut requester, &path, &headers, claim, body, room))).await;
+        let published = publish(&mut requester, &path, &headers, claim, body, room).await;
         return Ok(applied(&published.or_else(|refused| first_answer(&requester, refused))?));
     }
     let outcome = if method == Method::PATCH {
-        let patched = turns.run(pin!(patch(&mut requester, &path, &headers, body, room))).await;
+        let patched = patch(&requester, &path, &headers, body, room).await;
         patched.map(|answer| (answer, false))
     } else {
-        turns.run(pin!(set_as_it_is(&mut requester, &path, &headers, claim, body, room))).await
+        set_as_it_is(&mut requester, &path, &headers, claim, body, room).await
     };
     let (answer, is_exact) =
         match outcome.or_else(|it| first_answer(&requester, it).map(|first| (first, false))) {
@@ -143,7 +137,7 @@ pub(super) async fn write(
     let created = matches!(reply, Some(Reply::Topic { created: true, .. }));
     let version = match reply {
         // The tag would promise that the client has what others read.
-        _ if !is_exact || decompressed.is_some() => None,
+        _ if !is_exact || extensions.get::<Decompressed>().is_some() => None,
         Some(_) => Some(index),
         None if !requester.may_fetch(&path) => None,
         // It had this value already, and keeps its version. A newer version is that of a value which the client has not
@@ -205,7 +199,7 @@ async fn publish(
 }
 
 async fn patch(
-    requester: &mut Requester,
+    requester: &Requester,
     path: &TopicPath,
     headers: &HeaderMap,
     patch: Bytes,
@@ -247,7 +241,7 @@ async fn set_as_it_is(
         let command = value::set(path, adds, condition.clone(), topic_type, Some(bytes));
         let refused = match requester.command(&command, room.clone()).await {
             Ok(answer) => {
-                let is_converted = requester.type_at(path).is_some_and(|it| it != topic_type);
+                let is_converted = requester.type_if(path, |it| it != topic_type).is_some();
                 return Ok((answer, is_exact && !is_converted));
             }
             Err(refused) => refused,

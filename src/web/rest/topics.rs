@@ -96,20 +96,17 @@ pub(super) async fn fetch(
     }
     let Page { rows, more, held, .. } = requester.fetch(&fetch).await?;
     let mut body = BytesMut::from(&b"{\"topics\":["[..]);
-    let encode = || {
-        for (at, row) in rows.iter().enumerate() {
-            if at > 0 {
-                body.put_u8(b',');
-            }
-            let mark = match values {
-                Some(_) if has_events(row) => Mark::EventsOmitted,
-                Some(_) => mark_of(row),
-                None => Mark::None,
-            };
-            put_row(&mut body, row, with_text, mark);
+    for (at, row) in rows.iter().enumerate() {
+        if at > 0 {
+            body.put_u8(b',');
         }
-    };
-    requester.turns().compute(encode).await;
+        let mark = match values {
+            Some(_) if has_events(row) => Mark::EventsOmitted,
+            Some(_) => mark_of(row),
+            None => Mark::None,
+        };
+        put_row(&mut body, row, with_text, mark);
+    }
     body.put_slice(if more { b"],\"more\":true}" } else { b"],\"more\":false}" });
     let next = rows.last().filter(|_| more).map(|last| {
         let link = format!("</v1/topics?{}>; rel=\"next\"", parameters.with("after", &last.path));
@@ -157,7 +154,7 @@ impl Pages {
                 lines.put_u8(b'\n');
             }
         };
-        self.requester.turns().compute(encode).await;
+        self.requester.body_turns().compute(encode).await;
         self.sent = page.held;
         self.series = series.map(|row| ListedSeries {
             export: SeriesExport::new(row.path.clone()),
@@ -186,7 +183,7 @@ impl Pages {
             }
         }
         let with_text = self.with_text;
-        self.requester.turns().compute(|| series.put(lines, with_text)).await;
+        self.requester.body_turns().compute(|| series.put(lines, with_text)).await;
         self.hold(lines.len()).await?;
         self.series = (!series.export.is_done()).then_some(series);
         Ok(())

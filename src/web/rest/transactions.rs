@@ -1,6 +1,5 @@
 //! Atomic changes of several topics: `POST /v1/transactions`.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -42,7 +41,7 @@ pub(super) async fn apply(
     let gateway = &requester.context().gateway;
     let bytes_max = TransactionDocument::BYTES_MAX;
     let reading = whole(upload, gateway.limits.body_timeout, body, bytes_max);
-    let body = requester.turns().run(pin!(reading)).await?.ok_or_else(|| {
+    let body = reading.await?.ok_or_else(|| {
         let text = format!("the JSON of a transaction can have at most {bytes_max} bytes");
         Problem::new(ErrorCode::ValueTooLarge, text)
     })?;
@@ -50,8 +49,7 @@ pub(super) async fn apply(
     let room = in_turn(Limit::HttpValueBytes, account.room(body.len())).await?;
     drop(place);
     adopt_key(&mut requester, &Method::POST, &uri, &headers, &body).await?;
-    let command = requester.turns().run(pin!(command_of(&mut requester, body))).await;
-    let outcome = match command {
+    let outcome = match command_of(&mut requester, body).await {
         Ok(command) => requester.command(&command, room).await,
         Err(refused) => Err(refused),
     };

@@ -508,6 +508,33 @@ async fn guesses_are_limited_for_their_principal_and_spare_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backend_with_many_requests_in_flight_is_never_refused() {
+    let node = Node::start().await;
+    let web = Web::of(&node).await;
+    assert_eq!(web.put("a", "", "0").await.status, 201);
+    let writer = async |number: usize| {
+        let mut stream = BufReader::new(TcpStream::connect(web.0).await.unwrap());
+        // Requests that the node refuses by itself are fast enough to exceed a rate in an unoptimised build.
+        let requests = [("a", 200)].into_iter().chain([("a?unknown", 400); 63]);
+        for (target, expected) in requests {
+            let request = format!(
+                "PUT /v1/topics/{target} HTTP/1.1\r\nHost: {}\r\n{ADMIN}\r\nContent-Length: {}\r\n\r\n",
+                web.0,
+                if expected == 200 { 4 } else { 0 },
+            );
+            let body = if expected == 200 { (1_000 + number).to_string() } else { String::new() };
+            stream.write_all((request + &body).as_bytes()).await.unwrap();
+            let (status, headers) = soon(head(&mut stream)).await;
+            let mut answer = vec![0; headers["content-length"].parse().unwrap()];
+            soon(stream.read_exact(&mut answer)).await.unwrap();
+            assert_eq!(status, expected, "{}", String::from_utf8_lossy(&answer));
+            assert!(!headers.contains_key("vary"), "{headers:?}");
+        }
+    };
+    futures::future::join_all((0..256).map(writer)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_logs_in_by_a_cookie() {
     let node = Node::start().await;
     let admin = node.client().await;

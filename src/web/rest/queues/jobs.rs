@@ -33,7 +33,7 @@ pub(crate) async fn list(
     let parameters = Parameters::read(uri.query(), &["state", "after"])?;
     let (state, after) = (parameters.one("state")?, parameters.one("after")?);
     let jobs = read(&mut requester, &JobListing { queue, state, after, position: None }).await?;
-    Ok(large_json(&requester, Page { jobs }).await)
+    Ok(large_json(&requester, Page { jobs }))
 }
 
 pub(crate) async fn show(
@@ -44,7 +44,7 @@ pub(crate) async fn show(
     let position = position_of(&position, &uri)?;
     let mut jobs = read(&mut requester, &JobListing::of_one(&queue, position)).await?;
     let job = jobs.pop().ok_or_else(|| missing(position))?;
-    Ok(large_json(&requester, job).await)
+    Ok(large_json(&requester, job))
 }
 
 pub(crate) async fn retry(
@@ -91,8 +91,8 @@ async fn change(
     Err(missing(position))
 }
 
-async fn large_json(requester: &Requester, body: impl Serialize + Send + Sync) -> Response {
-    let body = requester.turns().compute(|| serde_json::to_vec(&body).unwrap_or_default()).await;
+fn large_json(requester: &Requester, body: impl Serialize) -> Response {
+    let body = serde_json::to_vec(&body).unwrap_or_default();
     json_text(paced(requester, body.into(), None))
 }
 

@@ -112,7 +112,7 @@ pub(super) async fn take(
             () = await_jobs(&gateway, &name, max) => {}
         }
     }
-    let body = requester.turns().compute(|| serde_json::to_vec(&taken).unwrap_or_default()).await;
+    let body = serde_json::to_vec(&taken).unwrap_or_default();
     Ok(json_text(paced(&requester, body.into(), None)))
 }
 

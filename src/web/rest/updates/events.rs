@@ -19,7 +19,7 @@ impl LastSeries {
 
     /// Notes where the series ends before the request appends to it.
     pub(super) fn begin(&mut self, requester: &Requester, path: &TopicPath) {
-        let view = requester.context().gateway.replication.view();
+        let view = requester.context().gateway.replication.shared_view();
         let end = || {
             requester.type_at(path)?;
             let series = view.topic_at(path)?.series()?;

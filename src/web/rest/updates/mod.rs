@@ -138,7 +138,7 @@ pub(super) async fn apply(
     let mut lines =
         Lines::of(unread::request_body(body), account, timeout).counted_as(requester.upload());
     // Read before the answer begins: a client may wait for "100 Continue".
-    let first = requester.turns().run(Box::pin(lines.next())).await;
+    let first = Box::pin(lines.next()).await;
     let (answers, parts) = mpsc::channel(PARTS_MAX);
     let supervisor = requester.context().gateway.supervisor.clone();
     supervisor.spawn("web updates", async move {
@@ -386,7 +386,7 @@ async fn submit(
         (Some(ClientCommand::SetTopic { path, specification, constraint, value, add: None }), None)
     };
     let mut sent: Option<Submitted> = None;
-    let view = key.map(|key| (key, requester.context().gateway.replication.view()));
+    let view = key.map(|key| (key, requester.context().gateway.replication.shared_view()));
     let is_repeated = view.is_some_and(|(key, view)| view.keyed_answer(key).is_some());
     let orders = match record {
         // A repetition must not add a topic again that was removed since.
