@@ -1,6 +1,7 @@
 """The kernel's counters for running processes: trace points, probes on functions, and the files in /proc."""
 
 import ctypes
+import fcntl
 import os
 import platform
 import re
@@ -13,6 +14,7 @@ TRACING = Path("/sys/kernel/tracing")
 PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
 PERF_TYPE_TRACEPOINT = 2
 PERF_FLAG_FD_CLOEXEC = 8
+PERF_EVENT_IOC_SET_FILTER = 0x40082406
 # The flag with which a counter includes the threads that its thread starts later.
 INHERIT = 2
 # The start of `struct perf_event_attr`: type, size, config, three fields for sampling, flags, two unused fields,
@@ -46,6 +48,20 @@ def trace_point(event: str, thread: int) -> Counter:
     """Counts how often a thread passes a trace point, such as `raw_syscalls/sys_enter`."""
     number = int((TRACING / "events" / event / "id").read_text())
     return Counter(PERF_TYPE_TRACEPOINT, (number, 0, 0), thread=thread)
+
+
+def tcp_writes(thread: int) -> Counter:
+    """Counts a thread's successful writes to TCP sockets, by any system call. The trace point needs Linux 6.3."""
+    counter = trace_point("sock/sock_send_length", thread)
+    fcntl.ioctl(counter.file, PERF_EVENT_IOC_SET_FILTER, b"protocol == 6 && ret > 0\0")
+    return counter
+
+
+def tcp_bytes(process: int, direction: str) -> int:
+    """The bytes that the open TCP sockets of a process have `sent` or `received`, without retransmissions."""
+    lines = subprocess.check_output(["ss", "--tcp", "--info", "--processes", "--oneline"], text=True).splitlines()
+    own = "".join(line for line in lines if f"pid={process}," in line)
+    return sum(map(int, re.findall(rf"bytes_{'acked' if direction == 'sent' else direction}:(\d+)", own)))
 
 
 def probes(program: Path, offset: int) -> list[Counter]:

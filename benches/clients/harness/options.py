@@ -64,7 +64,8 @@ def resized(row: Row, size: int) -> Row:
     if size not in SIZES:
         raise argparse.ArgumentTypeError(f"--size must be between {SIZES[0]} and {SIZES[-1]}")
     if row.kind in FED:
-        row = replace(row, count=min(row.count, FED_BYTES_MAX // size))
+        # A topic that is written only once would get its present value, which causes no event.
+        row = replace(row, count=min(row.count, max(2 * row.topics, FED_BYTES_MAX // size)))
     if size * max(row.preloaded, row.count) > STORED_BYTES_MAX:
         raise argparse.ArgumentTypeError(f"'{row.name}' has too many values for this --size; select rows of 100 kB")
     return replace(row, size=size)
