@@ -2,6 +2,12 @@
 
 import { joined, lengthOf } from '../binary.mjs';
 
+/** Masks a payload with the key in the word before it. @param {Int32Array} words */
+function maskWords(words) {
+  const key = words[0];
+  for (let at = 1; at < words.length; at += 1) words[at] ^= key;
+}
+
 /** RFC 6455 without extensions, for versions of Node without a WebSocket. */
 export async function nodeWebSocket() {
   // Bundlers ignore a variable name.
@@ -108,10 +114,10 @@ export async function nodeWebSocket() {
       const frame = Buffer.allocUnsafe(HEAD_BYTES + size + 3);
       if (typeof payload === 'string') frame.write(payload, HEAD_BYTES);
       else joined(payload, frame.subarray(HEAD_BYTES));
-      // The key is the word before the payload. Unlike randomBytes, randomInt has a buffer.
+      // Unlike randomBytes, randomInt has a buffer.
       const words = new Int32Array(frame.buffer, frame.byteOffset + HEAD_BYTES - 4, 1 + Math.ceil(size / 4));
-      const key = (words[0] = randomInt(2 ** 32) | 0);
-      for (let at = words.length - 1; at > 0; at -= 1) words[at] ^= key;
+      words[0] = randomInt(2 ** 32);
+      maskWords(words);
       const long = size < 65_536 ? [126] : [127, 0, 0, 0, 0, size >> 24, size >> 16];
       const head = size < 126 ? [0x80 | opcode, size] : [0x80 | opcode, ...long, size >> 8, size];
       head[1] |= 0x80;

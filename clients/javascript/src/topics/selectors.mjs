@@ -57,10 +57,16 @@ function splitMemberOf(segments, reach) {
   const end = parts.findIndex((part) => typeof part !== 'string');
   /** @param {string} path */
   const selects = (path) => {
-    const names = path.split('/');
-    const depth = names.length - parts.length;
-    if (![depth === 0, depth > 0, depth >= 0][reach]) return false;
-    return parts.every((part, at) => (typeof part === 'string' ? part === names[at] : part.test(names[at])));
+    let start = 0;
+    for (const part of parts) {
+      if (start > path.length) return false;
+      const slash = path.indexOf('/', start);
+      const name = path.slice(start, slash < 0 ? path.length : slash);
+      if (typeof part === 'string' ? part !== name : !part.test(name)) return false;
+      start += name.length + 1;
+    }
+    const isBelow = start <= path.length;
+    return reach === 2 || isBelow === (reach === 1);
   };
   return { root: (end < 0 ? parts : parts.slice(0, end)).join('/'), isPath: end < 0 && reach === 0, selects };
 }
