@@ -22,9 +22,14 @@ const streams = {};
 /** @type {Record<string, () => Promise<void>>} */
 const paused = {};
 
+/** @type {(key: string, value: unknown) => unknown} */
+const printable = (_, value) => {
+  if (value instanceof Uint8Array) return { hex: Buffer.from(value).toString('hex') };
+  return typeof value === 'bigint' ? Number(value) : value;
+};
+
 /** @type {(message: Json) => void} */
-const send = (message) =>
-  console.log(JSON.stringify(message, (_, value) => (typeof value === 'bigint' ? Number(value) : value)));
+const send = (message) => console.log(JSON.stringify(message, printable));
 
 /** @type {(call: Json) => Options} */
 const optionsOf = ({ principal, password, ...call }) => ({
@@ -101,14 +106,14 @@ const control = (session, call) => {
 /** @type {(value: unknown) => Json} */
 const echo = (value) => {
   if (value === 'reject') throw new Rejection('as requested');
-  return { echo: value };
+  return value instanceof Uint8Array ? value : { echo: value };
 };
 
 /** @type {(session: Session, call: Json) => Promise<{ close(): unknown } | undefined>} */
 const openStream = async (session, { call, path, selector, stream, last }) => {
   const emit = (/** @type {Json} */ event) => send({ stream, event });
   if (call === 'subscribe') return subscribe(session, selector, emit);
-  if (call === 'handle') return session.handleRequests(path, echo, { replyType: 'json' });
+  if (call === 'handle') return session.handleRequests(path, echo);
   if (call === 'follow') {
     return session.watchSeries(path, ({ events }) => emit({ values: events.map(({ value }) => value) }), { last });
   }
@@ -144,7 +149,8 @@ const startWorker = (session, { queue, stream }) => {
 const perform = async (call) => {
   if (call.call === 'connect') sessions[call.client] = await connect(call.urls, optionsOf(call));
   const session = sessions[call.client];
-  const { path, value } = call;
+  const { path } = call;
+  const value = call.value?.hex ? Buffer.from(call.value.hex, 'hex') : call.value;
   const write = { idempotencyKey: call.key };
   const read = { level: call.level, atLeast: call.at_least };
   switch (call.call) {

@@ -20,7 +20,7 @@ OUTPUT = threading.Lock()
 
 def send(message: Json) -> None:
     with OUTPUT:
-        sys.stdout.write(json.dumps(message) + "\n")
+        sys.stdout.write(json.dumps(message, default=lambda value: {"hex": value.hex()}) + "\n")
         sys.stdout.flush()
 
 
@@ -131,6 +131,8 @@ def begin(client: Any, call: Json, locks: Json) -> tuple[Any, Callable[[Any], An
     """Returns the result of a call, which the asyncio driver has to await, and its conversion to JSON."""
     path = call.get("path")
     value = call.get("value")
+    if isinstance(value, dict) and "hex" in value:
+        value = bytes.fromhex(value["hex"])
     write = {"idempotency_key": call.get("key")}
     read = {"read": call.get("level", "local"), "at_least": call.get("at_least")}
     match call["call"]:
@@ -202,7 +204,7 @@ def open_stream(client: Any, call: Json) -> tuple[Any, Callable[[Any], None]]:
         if request.value == "reject":
             request.reject("as requested")
         else:
-            request.respond({"echo": request.value})
+            request.respond(request.value if isinstance(request.value, bytes) else {"echo": request.value})
 
     if call["call"] == "subscribe":
         return client.subscribe(call["selector"]), report

@@ -157,6 +157,11 @@ impl Driver {
                 let mut requests = client.handle_requests(path, HandlerOptions::default()).await?;
                 tasks.spawn(async move {
                     while let Some(request) = requests.next().await {
+                        if let Some(Value::Binary(bytes)) = request.value() {
+                            let bytes = bytes.to_vec();
+                            request.respond(Value::Binary(&bytes));
+                            continue;
+                        }
                         match translate::plain(request.value()) {
                             value if value == "reject" => request.reject("as requested"),
                             value => request.respond(Value::Json(

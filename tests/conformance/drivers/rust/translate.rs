@@ -22,6 +22,9 @@ impl Typed {
             Self(TopicType::Double, number.to_le_bytes().into())
         } else if let Some(text) = value.as_str() {
             Self(TopicType::String, text.into())
+        } else if let Some(hex) = value.get("hex").and_then(Json::as_str) {
+            let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+            Self(TopicType::Binary, (0..hex.len()).step_by(2).filter_map(byte).collect())
         } else {
             Self(TopicType::Json, value.to_string().into())
         }
@@ -124,6 +127,10 @@ pub(super) fn plain(value: Option<Value<'_>>) -> Json {
         Some(Value::Int64(number)) => json!(number),
         Some(Value::Double(number)) => json!(number),
         Some(Value::Json(bytes)) => serde_json::from_slice(bytes).unwrap_or_default(),
+        Some(Value::Binary(bytes)) => {
+            let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            json!({"hex": digits.concat()})
+        }
         _ => Json::Null,
     }
 }

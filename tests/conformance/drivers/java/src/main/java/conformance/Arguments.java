@@ -5,6 +5,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.Map;
 import java.util.stream.Collectors;
 import quorate.Condition;
@@ -47,6 +48,9 @@ record Arguments(Map<String, AutoCloseable> streams) {
 
     static Object value(JsonNode call) {
         JsonNode value = call.path("value");
+        if (value.has("hex")) {
+            return HexFormat.of().parseHex(value.path("hex").asText());
+        }
         return value.isTextual() ? value.asText() : value.isNumber() ? value.numberValue() : value;
     }
 

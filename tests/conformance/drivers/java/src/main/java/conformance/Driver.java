@@ -13,6 +13,7 @@ import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -227,7 +228,7 @@ public final class Driver {
         if (request.value().equals(Value.of("reject"))) {
             throw new Requests.Rejection("as requested");
         }
-        return Map.of("echo", json(request.value()));
+        return request.value().type() == TopicType.BINARY ? request.value() : Map.of("echo", json(request.value()));
     }
 
     private static Consumer<TimeSeries.Change> follower(JsonNode call) {
@@ -286,6 +287,9 @@ public final class Driver {
     }
 
     private static Object json(Value value) {
+        if (value.type() == TopicType.BINARY && !value.isNull()) {
+            return Map.of("hex", HexFormat.of().formatHex(value.asBytes()));
+        }
         return new RawValue(value.asJson());
     }
 
