@@ -231,6 +231,7 @@ impl Core {
             hash_index,
             feature_level: view.configuration().feature_level(),
             state_bytes: view.state_bytes(),
+            are_views_working: view.views().has_work(),
             backup: view.configuration().backup(),
             state_limit_bytes: view.configuration().state_limit().map(|limit| limit.bytes),
             wall_ms: self.clock.wall_ms(),

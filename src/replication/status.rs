@@ -186,6 +186,8 @@ pub struct ClusterStatus {
     pub state_bytes: u64,
     /// The cluster's limit for it, if it has one.
     pub state_limit_bytes: Option<u64>,
+    /// The topic views still have reference topics to make or to remove.
+    pub are_views_working: bool,
     /// The record of the continuous backup.
     pub backup: Option<BackupRecord>,
     /// The common time of this status, in milliseconds since the Unix epoch.

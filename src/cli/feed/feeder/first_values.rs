@@ -23,7 +23,10 @@ pub(super) type SeparateBranches = HashSet<String>;
 impl Feeder {
     /// Whether the first value of a topic without properties can add it.
     pub(super) async fn can_add_with_value(&mut self, update: &Update) -> bool {
-        let is_plain = !self.options.keeps_existing && update.headers.is_empty();
+        // Only an addition makes this session count for the removal policy of an existing topic.
+        let is_plain = !self.options.keeps_existing
+            && self.options.specification.removal().is_none()
+            && update.headers.is_empty();
         if !is_plain || self.known.len() < ASKED_AFTER_TOPICS {
             return false;
         }
@@ -37,12 +40,14 @@ impl Feeder {
     }
 }
 
-/// The branches in which views make topics. None if the feature level is too low, or the session may not find out.
+/// The branches in which views make topics. None if the feature level is too low, if the session may not find out, or if a
+/// view that was removed or changed may still have topics elsewhere.
 async fn branches_of_views(client: &Client) -> Option<SeparateBranches> {
     let views = client.views().await.ok()?;
     let status: serde_json::Value =
         serde_json::from_slice(&client.cluster_status().await.ok()?).ok()?;
     let branch_of = |text: &str| ViewSpecification::parse(text).ok()?.literal_start();
     let branches = views.iter().map(|view| branch_of(&view.specification).unwrap_or_default());
-    (status.get("feature_level")?.as_u64()? >= FEATURE_LEVEL_MIN).then(|| branches.collect())
+    let is_exact = status.get("feature_level")?.as_u64()? >= FEATURE_LEVEL_MIN;
+    (is_exact && !status.get("views_working")?.as_bool()?).then(|| branches.collect())
 }

@@ -41,6 +41,7 @@ fn status_value(status: &ClusterStatus) -> Value {
         "feature_level": status.feature_level.0,
         "state_bytes": status.state_bytes,
         "state_limit_bytes": status.state_limit_bytes,
+        "views_working": status.are_views_working,
         "missing_links": missing_links,
         "waiting_for": status.waiting_for,
         "nodes": nodes,
@@ -149,6 +150,7 @@ mod tests {
             hash_index: Some(11),
             feature_level: FeatureLevel(8),
             state_bytes: 300,
+            are_views_working: true,
             backup: None,
             wall_ms: 0,
             state_limit_bytes: Some(4_000),
@@ -165,6 +167,7 @@ mod tests {
         assert_eq!(value["cluster_id"], "0000000000000001");
         assert_eq!(value["quorum"]["needed"], 2);
         assert_eq!(value["feature_level"], 8);
+        assert_eq!(value["views_working"], true);
         assert_eq!(value["nodes"][0]["feature_level"], 9);
         assert_eq!(
             (&value["state_bytes"], &value["state_limit_bytes"]),
