@@ -1,16 +1,44 @@
 """`quorate.sync`: threads, signals, `fork`, and the end of the program."""
 
+import asyncio
 import signal
 import subprocess
 import sys
 import textwrap
 import threading
+import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import patch
 
 import quorate
 import quorate.sync
 from dev_cluster import ClusterCase
+from quorate.sync._runner import runner
+
+
+class Signals(unittest.TestCase):
+    def test_a_handler_can_make_a_call_while_it_interrupts_another(self) -> None:
+        background, results = runner(), []
+        wake = background._loop.call_soon_threadsafe
+
+        def handle(*_: object) -> None:
+            results.append(background.run(lambda: asyncio.sleep(0, "handler")))
+
+        def interrupt(*_: object) -> None:
+            waking.side_effect = wake
+            rescue.start()
+            signal.raise_signal(signal.SIGTERM)
+
+        def end_hang() -> None:
+            results.append("hang")
+            wake(background._call_posted)
+
+        rescue = threading.Timer(5, end_hang)
+        self.addCleanup(rescue.cancel)
+        self.addCleanup(signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, handle))
+        with patch.object(background._loop, "call_soon_threadsafe", side_effect=interrupt) as waking:
+            results.append(background.run(lambda: asyncio.sleep(0, "main")))
+        self.assertEqual(results, ["handler", "main"])
 
 
 class Blocking(ClusterCase):

@@ -122,7 +122,9 @@ class Runner:
         try:
             self.post(lambda: started.append(self._start(perform())))
             while not running.acquire(timeout=WAIT_STEP_S):
-                pass
+                if self._posted:
+                    # A signal handler that waits for this call may have interrupted the `post` that owes the wake-up.
+                    self._loop.call_soon_threadsafe(self._call_posted)
         except BaseException:
             self.post(abandon)
             raise
