@@ -191,6 +191,13 @@ test('binary messages can be cut at any byte, and at all of them', async (t) => 
   assert.deepEqual(events, [...expected, [null, undefined]]);
 });
 
+test('a socket class that ignores binaryType ends the session, instead of losing the message', async (t) => {
+  const { session, socket } = await mocked(t);
+  const failure = assert.rejects(session.publish('a', 1, { timeout: 2_000 }), { code: 103, message: /binaryType/ });
+  socket.onmessage({ data: new Blob([rawLines(eventAt(2, { v: noise(2_000) }))]) });
+  await failure;
+});
+
 test('a program that changes a received array does not change the base of the next delta', async (t) => {
   const start = noise(2_000);
   for (const v of [start, base64(start)]) {

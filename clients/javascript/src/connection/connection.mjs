@@ -88,7 +88,10 @@ export class Connection {
       };
       this.#socket.onerror = ({ message }) => end(message);
       this.#socket.onclose = () => end();
-      this.#socket.onmessage = ({ data }) => this.#receive(typeof data === 'string' || ArrayBuffer.isView(data) ? data : new Uint8Array(data));
+      this.#socket.onmessage = ({ data }) => {
+        if (data instanceof Blob) this.#abandon("the WebSocket class delivers a Blob; make it honour binaryType = 'arraybuffer'");
+        else this.#receive(typeof data === 'string' || ArrayBuffer.isView(data) ? data : new Uint8Array(data));
+      };
     });
   }
 
@@ -103,9 +106,14 @@ export class Connection {
       this.reason = this.lines.at(-1)?.close;
       this.pump();
     } catch (error) {
-      this.close();
-      this.ended?.({ code: 103, text: /** @type {Error} */ (error).message });
+      this.#abandon(/** @type {Error} */ (error).message);
     }
+  }
+
+  /** Ends the connection for a message that cannot be read. @param {string} text */
+  #abandon(text) {
+    this.close();
+    this.ended?.({ code: 103, text });
   }
 
   pump() {
