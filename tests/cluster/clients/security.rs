@@ -12,6 +12,7 @@ use quorate::client::{
 use quorate::domain::topic::specification::TopicType;
 use quorate::protocol::read::Fetch;
 use quorate_storage::disk::{FaultyDisk, RealDisk};
+use quorate_test_support::ports::ReservedPort;
 
 use super::{Gateways, soon};
 use crate::test_cluster::TestCluster;
@@ -429,18 +430,25 @@ async fn only_missed_rules_for_its_own_roles_reset_a_session() {
     apply(&admin, ANN).await.unwrap();
     soon(admin.add_topic("t", TopicType::Int64)).await.unwrap();
     soon(admin.set("t", Value::Int64(0))).await.unwrap();
-    let reader = gateways.client_with(&["n2"], ann).await.unwrap();
+    // Each round has a new port. If the first packet of a connection closes it, as that of an abandoned attempt can, the QUIC
+    // library keeps the connection and its port for a minute.
+    let ports = [(); 3].map(|()| ReservedPort::take());
+    let with_ports = |mut config: ClientConfig| {
+        config.addresses.extend(ports.iter().map(|port| port.address().to_string()));
+        ann(config)
+    };
+    let reader = gateways.client_with(&["n2"], with_ports).await.unwrap();
     let mut events = soon(reader.subscribe("t")).await.unwrap();
     sees(&mut events, &mut BTreeMap::new(), &[("t", 0)]).await;
-    for (role, wanted) in [("OTHER", (0, 2)), ("THIRD", (0, 2)), ("TOPIC_CONTROL", (1, 1))] {
-        let address = gateways.by_node["n2"].local_address();
+    let rounds = [("OTHER", (0, 2)), ("THIRD", (0, 2)), ("TOPIC_CONTROL", (1, 1))];
+    for ((role, wanted), port) in rounds.into_iter().zip(&ports) {
         gateways.close("n2").await;
         soon(admin.set("t", Value::Int64(1))).await.unwrap();
         apply(&admin, &format!("set \"{role}\" path \"o\" permissions [READ_TOPIC]"))
             .await
             .unwrap();
         soon(admin.set("t", Value::Int64(2))).await.unwrap();
-        gateways.open_at(&cluster, "n2", address).await;
+        gateways.open_at(&cluster, "n2", port.address()).await;
         let (mut resets, mut values) = (0, 0);
         loop {
             match soon(events.next()).await.unwrap() {
