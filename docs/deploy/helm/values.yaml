@@ -45,6 +45,10 @@ webhooks:
   # A Secret with a key QUEUE.toml for each webhook (docs/guides/webhooks.md). Empty: none.
   secret: ""
 
+remotes:
+  # A Secret with the keys NAME.pem and NAME.password for each remote server (docs/guides/remotes.md). Empty: none.
+  secret: ""
+
 # For `helm install` only: a Job restores the first pod's volume, and no node runs (docs/operate/kubernetes-restore.md).
 restore:
   # s3://BUCKET/PREFIX, or a path below /backup. The credentials, endpoint and region are those of `backup`. Empty: off.

@@ -15,8 +15,8 @@ use quorate_transport::tls::Authority;
 
 /// The folder in the node's directory.
 const FOLDER: &str = "remotes";
-/// Permissions of everyone but the owner.
-const OTHERS: u32 = 0o077;
+/// The group may have access, because Kubernetes mounts a Secret that way.
+const OTHERS: u32 = 0o007;
 
 /// Why the credentials cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub(super) enum CredentialsError {
     /// The file of the password cannot be examined.
     #[error("this node needs the password for the other cluster in {}", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// Others than the node's own user can read the password.
+    /// All users can read the password.
     #[error("other users can read {}: restrict its permissions with chmod 600", path.display())]
     Readable { path: PathBuf },
 }
@@ -115,9 +115,9 @@ mod tests {
         fs::write(at("france.pem"), make_ca("test").unwrap().certificate).unwrap();
         assert!(refusal(&definition).contains("france.password"), "{}", refusal(&definition));
         fs::write(at("france.password"), "open sesame\n").unwrap();
-        fs::set_permissions(at("france.password"), Permissions::from_mode(0o640)).unwrap();
+        fs::set_permissions(at("france.password"), Permissions::from_mode(0o644)).unwrap();
         assert!(refusal(&definition).contains("chmod 600"), "{}", refusal(&definition));
-        fs::set_permissions(at("france.password"), Permissions::from_mode(0o600)).unwrap();
+        fs::set_permissions(at("france.password"), Permissions::from_mode(0o640)).unwrap();
         let config = configuration(dir.path(), &definition).unwrap();
         let password =
             Credentials::Password { principal: "link".into(), password: "open sesame".into() };

@@ -96,6 +96,15 @@ def check_webhooks(plain: str, changed: str) -> None:
     assert "receivers" not in json.dumps(job)
 
 
+def check_remotes() -> None:
+    for values in ["remotes.secret=paris", "remotes.secret=paris,webhooks.secret=receivers"]:
+        manifests = Manifests(render("--set", values))
+        folder = manifests.environment("quorate-0")["QUORATE_DIR"] + "/remotes"
+        assert {"name": "remotes", "mountPath": folder, "readOnly": True} in manifests.container["volumeMounts"]
+        (secret,) = (volume["secret"] for volume in manifests.pod["volumes"] if volume["name"] == "remotes")
+        assert (secret["secretName"], secret["defaultMode"]) == ("paris", 0o440)
+
+
 def check_pods_load_webhooks(program: Path, scratch: Path) -> None:
     """Nodes start on new volumes although the Secret is mounted in their data directories, and they accept its file."""
     follow_page(program, scratch)
@@ -190,6 +199,7 @@ def main(program: Path, scratch: Path) -> None:
     check_issuer_ca(plain, changed)
     check_backup(changed)
     check_webhooks(plain, changed)
+    check_remotes()
     check_service_account(plain, changed)
     check_workers()
     check_memory_limit()

@@ -101,23 +101,30 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: secret, mountPath: /etc/quorate, readOnly: true }
-            {{- if (.Values.webhooks).secret }}
+            {{- $folders := dict "webhooks" (.Values.webhooks).secret "remotes" (.Values.remotes).secret }}
+            {{- if values $folders | compact }}
             {{- $dir := clean $settings.dir }}
             {{- if hasPrefix "/var/lib/quorate/" $dir }}
             # On a new volume, the next mount would create the data directory without write access for the node.
             - { name: data, mountPath: {{ quote $dir }}, subPath: {{ trimPrefix "/var/lib/quorate/" $dir | quote }} }
             {{- end }}
-            - { name: webhooks, mountPath: {{ printf "%s/webhooks" $dir | quote }}, readOnly: true }
+            {{- range $folder, $secret := $folders }}
+            {{- if $secret }}
+            - { name: {{ $folder }}, mountPath: {{ printf "%s/%s" $dir $folder | quote }}, readOnly: true }
+            {{- end }}
+            {{- end }}
             {{- end }}
       volumes:
         {{- include "quorate.secretVolume" . | nindent 8 }}
-        {{- with (.Values.webhooks).secret }}
-        - name: webhooks
+        {{- range $folder, $secret := $folders }}
+        {{- with $secret }}
+        - name: {{ $folder }}
           secret:
             secretName: {{ quote . }}
             defaultMode: 288 # 0440
             # A missing Secret must not keep the nodes from starting.
             optional: true
+        {{- end }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
