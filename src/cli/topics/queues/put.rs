@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::failure::Failure;
 use crate::output;
-use quorate_client::{Client, JobOrder, QueueOptions};
+use quorate_client::{Client, ErrorCode, JobOrder, QueueOptions};
 use quorate_domain::work_queue::Definition;
 use quorate_runtime::clock::milliseconds;
 use quorate_runtime::config::{parse_bytes, parse_duration};
@@ -50,6 +50,9 @@ pub(super) struct Put {
     #[arg(long, value_name = "SIZE", default_value = "256MiB")]
     #[arg(value_parser = |text: &str| parse_bytes(text).ok_or("specify a size such as 64MiB"))]
     max_bytes: u64,
+    /// Let options of an existing queue return to their defaults.
+    #[arg(long)]
+    reset: bool,
 }
 
 impl Put {
@@ -70,17 +73,48 @@ impl Put {
         options.max_jobs = self.max_jobs;
         options.max_bytes = self.max_bytes;
         Definition::new(&self.name, options.clone()).map_err(Failure::usage)?;
-        // The list needs another permission, and only serves the note.
-        let queues = client.queues().await.unwrap_or_default();
+        let queues = match client.queues().await {
+            // The list needs another permission.
+            Err(error) if error.code() == Some(ErrorCode::PermissionDenied) => Vec::new(),
+            listed => listed?,
+        };
+        let former = queues.iter().find(|it| it.name == self.name);
+        if let Some(former) = former {
+            self.refuse_resets(&former.options, &options)?;
+        }
         let has_changed = client.put_queue(&self.name, options.clone()).await?;
-        if let Some(former) = queues.iter().find(|it| it.name == self.name) {
+        if let Some(former) = former {
             changes(&former.options, &options).for_each(output::note);
         }
         Ok(output::put(has_changed))
     }
+
+    /// Whoever only raises a limit would otherwise lock out the queue's workers, or turn its webhook off.
+    fn refuse_resets(&self, former: &QueueOptions, new: &QueueOptions) -> anyhow::Result<()> {
+        let usual = QueueOptions::default();
+        let mut kept = former.clone();
+        if self.when_full.is_some() {
+            kept.drop_oldest = new.drop_oldest;
+        }
+        let [kept, new, usual] = [&kept, new, &usual].map(|it| serde_json::json!(it));
+        let fields = kept.as_object().into_iter().flatten();
+        let reset: Vec<_> = fields
+            .filter(|(name, value)| {
+                new.get(name) == usual.get(name) && new.get(name) != Some(value)
+            })
+            .map(|(name, value)| format!("{name} is {value}"))
+            .collect();
+        if self.reset || reset.is_empty() {
+            return Ok(());
+        }
+        let reset = reset.join(", ");
+        Err(Failure::usage(format!(
+            "options of this queue would return to their defaults ({}): repeat them, or add --reset",
+            output::visible(&reset)
+        )))
+    }
 }
 
-/// An omitted option returns to its default, which the user may not expect.
 fn changes(former: &QueueOptions, new: &QueueOptions) -> impl Iterator<Item = String> {
     let [former, new] = [former, new].map(|it| serde_json::json!(it));
     let fields = former.as_object().cloned().unwrap_or_default();
@@ -93,6 +127,25 @@ fn changes(former: &QueueOptions, new: &QueueOptions) -> impl Iterator<Item = St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_return_to_a_default_needs_consent() {
+        let command = <Put as clap::Args>::augment_args(clap::Command::new("put"));
+        let refusal = |words: &str, new: &QueueOptions| {
+            let words = format!("put mail --select a {words}");
+            let matches = command.clone().get_matches_from(words.split_whitespace());
+            let put = <Put as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+            let mut former = QueueOptions::new("a");
+            (former.attempts, former.drop_oldest) = (2, true);
+            put.refuse_resets(&former, new).err().map(|it| it.to_string())
+        };
+        let mut new = QueueOptions::new("b");
+        let refused = refusal("", &new).unwrap();
+        assert!(refused.contains("attempts is 2") && refused.contains("drop_oldest"), "{refused}");
+        assert_eq!(refusal("--reset", &new), None);
+        new.attempts = 3;
+        assert_eq!(refusal("--when-full refuse", &new), None);
+    }
 
     #[test]
     fn an_option_that_returns_to_its_default_is_reported() {
