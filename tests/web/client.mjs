@@ -862,6 +862,30 @@ describe('client', { concurrency: true }, () => {
       assert.equal((await seen).skipped, 3);
     }));
 
+  test('the bytes of the socket may be divided anywhere in a frame', () =>
+    withSession(async (session, link) => {
+      const skipped = new Arrivals();
+      session.addEventListener('lagged', (event) => skipped.push(event.skipped));
+      const { socket } = link;
+      let count = 0;
+      // Each length has another form of head.
+      for (const length of [0, 200, 70_000]) {
+        for (let cut = 1; cut <= 11; cut += 1) {
+          const frames = [];
+          link.socket = { write: (frame) => frames.push(frame) };
+          const line = () => `${JSON.stringify({ p: `${(count += 1)}.0`, lagged: { skipped: count }, ignored: 'x'.repeat(length) })}\n`;
+          for (const [first, text] of [[0x82, line()], [0x8a, ''], [0x81, line()]]) link.frame(first, text);
+          link.socket = socket;
+          const bytes = Buffer.concat(frames);
+          for (const part of [bytes.subarray(0, cut), bytes.subarray(cut, -cut), bytes.subarray(-cut)]) {
+            socket.write(part);
+            await new Promise((resolve) => setTimeout(resolve, 2));
+          }
+          assert.deepEqual([await skipped.next('an event'), await skipped.next('an event')], [count - 1, count]);
+        }
+      }
+    }));
+
   test('unanswered requests do not delay other reads', () =>
     withSession(async (session, link) => {
       for (let count = 0; count < 65; count += 1) session.read({ request: { path: 'a' } }).catch(() => {});

@@ -136,7 +136,7 @@ async function mocked(t, welcome = RAW, options = {}) {
 
     say(...lines) {
       const bytes = rawLines(...lines);
-      if (bytes.includes(255)) this.deliver(bytes);
+      if (this.isBinary) this.deliver(bytes);
       else this.onmessage({ data: bytes.toString() });
     }
 
@@ -146,6 +146,7 @@ async function mocked(t, welcome = RAW, options = {}) {
     const socket = await sockets.next('a socket');
     socket.onopen();
     assert.equal((await socket.lines.next('a hello')).hello.features & 4096, 4096);
+    socket.isBinary = facts.features === RAW.features;
     socket.say({ welcome: { ...WELCOME, ...facts } });
     return socket;
   };
@@ -155,13 +156,13 @@ async function mocked(t, welcome = RAW, options = {}) {
 }
 
 /** As `mocked`, with a subscription to one binary topic whose first value is `v`. */
-async function withBinaryTopic(t, v, { welcome, properties } = {}) {
-  const { session, socket, next } = await mocked(t, welcome);
+async function withBinaryTopic(t, v) {
+  const { session, socket, next } = await mocked(t);
   const values = new Arrivals();
   session.on('a', (_, value) => values.push(value));
   await socket.lines.next('a selection');
   socket.say({ p: '1.0', events: { lineage: '9' } }, { ok: [1, 1, '1.0'] }, { p: '1.0', initial: { request: 1, bulk: 1 } });
-  socket.say({ item: { t: '1', path: 'a', type: 'binary', properties }, version: '0.5', v }, { bulk_end: { count: 1 } });
+  socket.say({ item: { t: '1', path: 'a', type: 'binary' }, version: '0.5', v }, { bulk_end: { count: 1 } });
   return { session, socket, next, values, first: await values.next('the first value') };
 }
 
@@ -229,13 +230,6 @@ test('a base serves the deltas of nodes with and without raw values', async (t) 
   newer.say(eventAt(4, { d: [[1, 1_500]], base: '3.0' }));
   await next({ ...RAW, last_request: 1 });
   assert.equal(values.length, 0, 'a delta beyond its base makes the client resume');
-});
-
-test('the deltas of a binary time series refer to its text', async (t) => {
-  const start = noise(300);
-  const { socket, values } = await withBinaryTopic(t, base64(start), { properties: { TIME_SERIES: 'true' } });
-  socket.say(eventAt(2, { d: [[0, 201], '"'], base: '0.5' }));
-  assert.deepEqual(await values.next('a value'), start.slice(0, 150));
 });
 
 test('a command keeps the bytes of its call, and is sent again as base64 to a node without raw values', async (t) => {

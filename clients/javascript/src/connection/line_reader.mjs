@@ -67,7 +67,7 @@ export class LineReader {
         this.#contentMissing -= part.length;
         at += part.length;
       } else {
-        at += this.#readUntilRaw(data.subarray(at));
+        at += this.#readUntilRaw(at === 0 ? data : data.subarray(at));
       }
     }
   }
@@ -89,9 +89,14 @@ export class LineReader {
       this.#lengthMissing = LENGTH_BYTES;
       return start + 1;
     }
+    if (data[data.length - 1] === LINE_FEED) {
+      // Most messages are whole lines, and a view of a short one would cost more than its decoding.
+      this.#decode(data);
+      return data.length;
+    }
     const end = data.lastIndexOf(LINE_FEED) + 1;
     if (end > 0) this.#decode(data.subarray(0, end));
-    if (end < data.length) this.#undecoded.push(data.subarray(end));
+    this.#undecoded.push(data.subarray(end));
     return data.length;
   }
 

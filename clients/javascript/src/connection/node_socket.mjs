@@ -8,6 +8,14 @@ function maskWords(words) {
   for (let at = 1; at < words.length; at += 1) words[at] ^= key;
 }
 
+/** The length in the complete head of a frame. A masked frame gets 0. @param {Buffer} bytes @param {number} at */
+function payloadLength(bytes, at) {
+  const second = bytes[at + 1];
+  if (second === 126) return bytes.readUInt16BE(at + 2);
+  if (second === 127) return Number(bytes.readBigUInt64BE(at + 2));
+  return second > 127 ? 0 : second;
+}
+
 /** RFC 6455 without extensions, for versions of Node without a WebSocket. */
 export async function nodeWebSocket() {
   // Bundlers ignore a variable name.
@@ -18,8 +26,6 @@ export async function nodeWebSocket() {
   const [TEXT, BINARY, CLOSE, PING, PONG] = [1, 2, 8, 9, 10];
   /** The longest head of a frame, rounded up so that the payload is aligned for masking by words. */
   const HEAD_BYTES = 16;
-  /** @param {Buffer[]} parts */
-  const whole = (parts) => (parts.length === 1 ? parts[0] : Buffer.concat(parts));
   const ended = new Error('the connection has ended');
 
   return class {
@@ -32,6 +38,10 @@ export async function nodeWebSocket() {
     #request;
     /** @type {import('net').Socket | undefined} */
     #socket;
+    /** The opcode and the fragments of an unfinished message. */
+    #kind = 0;
+    /** @type {Buffer[]} */
+    #fragments = [];
 
     /** @param {string} url @param {string[]} protocols */
     constructor(url, [protocol]) {
@@ -56,55 +66,64 @@ export async function nodeWebSocket() {
     }
 
     /**
-     * Passes the bytes of the socket to `#frames`, and copies only those of a frame that spans chunks.
+     * Finds the frames in the bytes of the socket, and copies only a frame that spans chunks.
      * @param {import('net').Socket} socket @param {Buffer} head @param {(error?: unknown) => void} end
      */
     #receive(socket, head, end) {
-      const frames = this.#frames();
-      /** @type {Buffer[]} */
+      /** The start of a frame, and how many more bytes its head or its payload needs. @type {Buffer[]} */
       const parts = [];
-      let missing = frames.next().value;
+      let missing = 0;
+      let isOver = false;
+      /** @param {Buffer} bytes @param {number} at */
+      const scan = (bytes, at) => {
+        while (at < bytes.length && !isOver) {
+          const second = bytes[at + 1] ?? 0;
+          const start = at + (second === 126 ? 4 : second === 127 ? 10 : 2);
+          const next = start + (start > bytes.length ? 0 : payloadLength(bytes, at));
+          if (next > bytes.length) {
+            parts.push(bytes.subarray(at));
+            missing = next - bytes.length;
+            return;
+          }
+          // A server must not mask its frames.
+          isOver = second > 127 || !this.#takeFrame(bytes[at], bytes.subarray(start, next));
+          at = next;
+        }
+      };
       /** @param {Buffer} chunk */
       const take = (chunk) => {
-        for (let at = 0; missing !== undefined && (at < chunk.length || missing === 0); ) {
+        let at = 0;
+        while (missing > 0 && at < chunk.length) {
           const part = chunk.subarray(at, at + missing);
           parts.push(part);
           at += part.length;
           missing -= part.length;
-          if (missing === 0) missing = frames.next(whole(parts.splice(0))).value;
+          if (missing === 0) scan(Buffer.concat(parts.splice(0)), 0);
         }
-        if (missing === undefined) socket.destroy();
+        scan(chunk, at);
+        if (!isOver) return;
+        this.close();
+        socket.destroy();
       };
       socket.on('data', take).on('error', end).on('close', () => end(ended));
       this.onopen();
       take(head);
     }
 
-    /** Yields the number of bytes that it needs next. @returns {Generator<number, undefined, Buffer>} */
-    *#frames() {
-      for (let kind = 0, message = []; ; ) {
-        const head = yield 2;
-        const [first, second] = [head[0], head[1]];
-        let length = second;
-        if (second === 126) length = (yield 2).readUInt16BE();
-        if (second === 127) length = Number((yield 8).readBigUInt64BE());
-        if (second > 127) break;
-        const [opcode, payload] = [first & 0x7f, yield length];
-        // The opcode 0 continues a message.
-        if (message.length > 0 ? opcode === 0 : opcode === TEXT || opcode === BINARY) {
-          kind = opcode || kind;
-          message.push(payload);
-          if (first < 0x80) continue;
-          const data = whole(message.splice(0));
-          this.onmessage({ data: kind === TEXT ? data.toString() : data });
-        } else if (first === (0x80 | PING)) {
-          this.#write(PONG, [payload]);
-        } else if (first !== (0x80 | PONG)) {
-          break;
-        }
+    /** Returns whether the connection goes on. @param {number} first the first byte of the frame @param {Buffer} payload */
+    #takeFrame(first, payload) {
+      const opcode = first & 0x7f;
+      // The opcode 0 continues a message.
+      if (this.#fragments.length > 0 ? opcode === 0 : opcode === TEXT || opcode === BINARY) {
+        this.#kind = opcode || this.#kind;
+        if (first < 0x80 || opcode === 0) this.#fragments.push(payload);
+        if (first < 0x80) return true;
+        const data = opcode === 0 ? Buffer.concat(this.#fragments.splice(0)) : payload;
+        this.onmessage({ data: this.#kind === TEXT ? data.toString() : data });
+        return true;
       }
-      this.close();
-      return undefined;
+      if (first === (0x80 | PING)) this.#write(PONG, [payload]);
+      return first === (0x80 | PING) || first === (0x80 | PONG);
     }
 
     /** Frames of clients are masked, each with another key. @param {number} opcode @param {string | Uint8Array[]} payload */

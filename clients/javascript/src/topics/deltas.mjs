@@ -35,9 +35,9 @@ export function baseOf(line, type) {
  * @param {Own.Content} base @param {Wire.Delta} delta @param {Own.Topic['introduction']} topic @param {boolean} hasRawValues
  * @returns {Pick<Wire.Value, 'v' | 'bytes'> | undefined}
  */
-export function applyDelta(base, delta, { topicType, properties }, hasRawValues) {
+export function applyDelta(base, delta, { topicType }, hasRawValues) {
   try {
-    if (topicType === 'binary' && hasRawValues && properties.TIME_SERIES !== 'true') return { v: assembled(base, delta, bytesOfBinary) };
+    if (topicType === 'binary' && hasRawValues) return { v: assembled(base, delta, bytesOfBinary) };
     const text = topicType === 'binary' ? `"${typeof base === 'string' ? base : toBase64(base)}"` : base;
     const bytes = assembled(text, delta, bytesOfText);
     return { v: JSON.parse(utf8Decoder.decode(bytes)), bytes };
