@@ -39,7 +39,7 @@ use serde::Serialize;
 pub use binary_delta::binary_delta;
 pub use client_line::{ClientLine, HelloLine, JsonError, decode};
 pub use json_text::{spell_binary_as_raw, spell_json_as_text};
-pub use raw_values::{RAW_BYTES_MIN, has_raw_values, last_line, line_length, put_binary};
+pub use raw_values::{RAW_BYTES_MIN, last_line, line_length, put_binary};
 pub use series_export::{SeriesExport, limit_to_next_time};
 pub use server_line::{put_message, put_welcome};
 pub use text_delta::text_delta;

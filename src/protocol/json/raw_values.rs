@@ -28,8 +28,7 @@ thread_local! {
 }
 
 /// Whether these lines have a raw value, and are therefore not text.
-#[must_use]
-pub fn has_raw_values(lines: &[u8]) -> bool {
+pub(super) fn has_raw_values(lines: &[u8]) -> bool {
     memchr(MARK, lines).is_some()
 }
 

@@ -183,23 +183,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
 
     fn send_lines(&mut self, mut lines: Bytes) -> Result<(), End> {
         // All encoders write UTF-8, apart from raw values.
-        let is_binary = self.features & RAW_VALUES != 0 && json::has_raw_values(&lines);
+        let is_binary = self.features & RAW_VALUES != 0;
         let mut kind = if is_binary { Data::Binary } else { Data::Text };
         let reads_pieces = self.features & PIECES != 0;
         let spacing = if self.pings.is_watched() { PING_SPACING_BYTES } else { usize::MAX };
-        let piece_bytes = if reads_pieces { PIECE_BYTES.min(spacing) } else { spacing };
+        let piece_bytes = if reads_pieces { PIECE_BYTES } else { spacing };
         while !lines.is_empty() {
             let end = piece_bytes.min(lines.len());
             let piece = lines.split_to(if is_binary { end } else { character_start(&lines, end) });
             self.pings.count(piece.len());
-            // Other clients get fragments of one message, between which pings are allowed.
             let frame = Frame::message(piece, OpCode::Data(kind), reads_pieces || lines.is_empty());
             match lines.is_empty() {
                 true => self.send(Message::Frame(frame))?,
                 false => self.queued.push_back(Message::Frame(frame)),
             }
-            self.send_due_ping()?;
+            // A client that reads pieces sends signs of life unasked during a slow download. Other clients get fragments of
+            // one message, between which pings are allowed.
             if !reads_pieces {
+                self.send_due_ping()?;
                 kind = Data::Continue;
             }
         }
@@ -396,37 +397,51 @@ mod tests {
         let mut raw = bytes::BytesMut::new();
         json::put_binary(&mut raw, &[0x80; 400_000]);
         let raw = raw.freeze();
-        for (pieces, is_watched) in [(0, false), (0, true), (PIECES, false), (PIECES, true)] {
-            let (client, stream) = tokio::io::duplex(10_001);
-            let mut client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
-            let mut socket = socket_on(stream).await;
-            socket.adapt(RAW_VALUES | pieces, None);
-            assert!(socket.watch(is_watched).is_ok());
-            assert!(socket.send_answers(text.clone()).is_ok());
-            assert!(socket.send_events(raw.clone()).is_ok());
-            let serving =
-                async { while !matches!(socket.next(true).await, SocketEvent::Closed) {} };
-            let reading = async {
-                let (mut texts, mut binaries, mut pings) = (Vec::new(), Vec::new(), 0);
-                while binaries.iter().map(Bytes::len).sum::<usize>() < raw.len() {
-                    match client.next().await.unwrap().unwrap() {
-                        Message::Text(piece) => texts.push(Bytes::from(piece)),
-                        Message::Binary(piece) => binaries.push(piece),
-                        _ => pings += 1,
-                    }
+        for features in [0, PIECES, RAW_VALUES, RAW_VALUES | PIECES] {
+            let events = if features & RAW_VALUES == 0 { &text } else { &raw };
+            for is_watched in [false, true] {
+                let (messages, pings) = output_of(features, is_watched, &text, events).await;
+                assert!(messages.iter().all(|it| it.is_binary() == (features & RAW_VALUES != 0)));
+                let messages: Vec<_> = messages.into_iter().map(Message::into_data).collect();
+                assert!(messages.concat() == [&text[..], &events[..]].concat());
+                if features & PIECES == 0 {
+                    assert_eq!((messages.len(), pings > 20), (2, is_watched), "{pings}");
+                } else {
+                    assert!(messages.iter().all(|it| it.len() <= PIECE_BYTES));
+                    assert_eq!(pings, usize::from(is_watched));
                 }
-                (texts, binaries, pings)
-            };
-            let (texts, binaries, pings) = tokio::select! {
-                read = reading => read,
-                () = serving => unreachable!("the client is there"),
-            };
-            assert!(texts.concat() == text && binaries.concat() == raw);
-            match pieces {
-                0 => assert_eq!((texts.len(), binaries.len()), (1, 1)),
-                _ => assert!(texts.iter().chain(&binaries).all(|it| it.len() <= PIECE_BYTES)),
             }
-            assert_eq!(pings > 20, is_watched, "{pings}");
+        }
+    }
+
+    /// The messages in which a client gets these answers and events, and the number of pings among them.
+    async fn output_of(
+        features: u32,
+        is_watched: bool,
+        answers: &Bytes,
+        events: &Bytes,
+    ) -> (Vec<Message>, usize) {
+        let (client, stream) = tokio::io::duplex(10_001);
+        let mut client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
+        let mut socket = socket_on(stream).await;
+        socket.adapt(features, None);
+        assert!(socket.watch(is_watched).is_ok());
+        assert!(socket.send_answers(answers.clone()).is_ok());
+        assert!(socket.send_events(events.clone()).is_ok());
+        let serving = async { while !matches!(socket.next(true).await, SocketEvent::Closed) {} };
+        let reading = async {
+            let (mut messages, mut pings) = (Vec::new(), 0);
+            while messages.iter().map(Message::len).sum::<usize>() < answers.len() + events.len() {
+                match client.next().await.unwrap().unwrap() {
+                    Message::Ping(_) => pings += 1,
+                    message => messages.push(message),
+                }
+            }
+            (messages, pings)
+        };
+        tokio::select! {
+            read = reading => read,
+            () = serving => unreachable!("the client is there"),
         }
     }
 

@@ -51,12 +51,14 @@ pub(super) async fn upgrade(
 pub(super) struct Page {
     pub(super) socket: WebSocketStream<TcpStream>,
     lines: VecDeque<Value>,
+    /// It has asked for raw values, so the node sends it no text.
+    is_binary: bool,
 }
 
 impl Page {
     pub(super) async fn open(address: SocketAddr) -> Self {
         let socket = upgrade(address, &[("Sec-WebSocket-Protocol", PROTOCOL)]).await.unwrap();
-        Self { socket, lines: VecDeque::new() }
+        Self { socket, lines: VecDeque::new(), is_binary: false }
     }
 
     /// The administrator's page, after its welcome.
@@ -72,6 +74,7 @@ impl Page {
         if let Some((name, value)) = field {
             hello[name] = value;
         }
+        page.is_binary = hello["features"].as_u64().is_some_and(|it| it & 4096 != 0);
         page.send(&[json!({ "hello": hello })]).await;
         let welcome = page.next_with("welcome").await["welcome"].take();
         (page, welcome)
@@ -96,10 +99,13 @@ impl Page {
         while self.lines.is_empty() {
             match soon(self.socket.next()).await? {
                 Ok(Message::Text(text)) => {
-                    assert!(text.ends_with('\n'), "{text}");
+                    assert!(!self.is_binary && text.ends_with('\n'), "{text}");
                     self.lines.extend(text.lines().map(|line| serde_json::from_str(line).unwrap()));
                 }
-                Ok(Message::Binary(bytes)) => self.lines.extend(lines_with_raw_values(&bytes)),
+                Ok(Message::Binary(bytes)) => {
+                    assert!(self.is_binary, "{bytes:?}");
+                    self.lines.extend(lines_with_raw_values(&bytes));
+                }
                 Ok(Message::Close(_)) | Err(_) => return None,
                 Ok(_) => {}
             }
