@@ -153,20 +153,31 @@ pub fn is_in_branch(path: &str, branch: &str) -> bool {
 /// The order of paths: by segments, each compared as bytes.
 pub fn compare(left: &str, right: &str) -> Ordering {
     let (left, right) = (left.as_bytes(), right.as_bytes());
-    // Neighbours in a tree share long beginnings, so those are skipped eight bytes at a time.
-    let mut equal = 0;
-    for (one, other) in left.as_chunks::<8>().0.iter().zip(right.as_chunks::<8>().0) {
-        let difference = u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other);
-        // Eight if there is none.
-        equal += difference.trailing_zeros() as usize / 8;
-        if difference != 0 {
-            break;
-        }
-    }
-    let (left, right) = (left.get(equal..).unwrap_or(&[]), right.get(equal..).unwrap_or(&[]));
     // A slash sorts below every other byte: this is the order by segments without splitting.
-    let rank = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };
-    left.iter().map(rank).cmp(right.iter().map(rank))
+    let rank = |byte: u8| if byte == b'/' { 0 } else { u16::from(byte) + 1 };
+    match first_difference(left, right) {
+        Some((one, other)) => rank(one).cmp(&rank(other)),
+        None => left.len().cmp(&right.len()),
+    }
+}
+
+/// The first bytes that differ; none if one text begins with the other.
+#[inline]
+fn first_difference(left: &[u8], right: &[u8]) -> Option<(u8, u8)> {
+    let length = left.len().min(right.len());
+    let (left, right) = (left.get(..length)?, right.get(..length)?);
+    let Some(last) = left.last_chunk::<8>().zip(right.last_chunk::<8>()) else {
+        return left.iter().copied().zip(right.iter().copied()).find(|(one, other)| one != other);
+    };
+    // Neighbours in a tree share long beginnings, so they are compared eight bytes at a time. The last word overlaps
+    // the one before it.
+    let in_word = |(one, other): (&[u8; 8], &[u8; 8])| {
+        let (one, other) = (u64::from_le_bytes(*one), u64::from_le_bytes(*other));
+        let shift = (one ^ other).trailing_zeros() / 8 * 8;
+        (one != other).then(|| ((one >> shift) as u8, (other >> shift) as u8))
+    };
+    let mut words = left.as_chunks::<8>().0.iter().zip(right.as_chunks::<8>().0);
+    words.find_map(in_word).or_else(|| in_word(last))
 }
 
 impl Ord for TopicPath {
@@ -255,6 +266,20 @@ mod tests {
             for right in texts {
                 let expected = left.split('/').cmp(right.split('/'));
                 assert_eq!(compare(left, right), expected, "{left} against {right}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_first_difference_decides_at_every_offset() {
+        let ends = ["", "/", "/z", "!", "!z", "a", "az", "é", "/zzzzzzzzz", "b!!!!!!!!!"];
+        for start in (0..20).map(|length| "a".repeat(length)) {
+            let texts = ends.map(|end| format!("{start}{end}"));
+            for left in &texts {
+                for right in &texts {
+                    let expected = left.split('/').cmp(right.split('/'));
+                    assert_eq!(compare(left, right), expected, "{left} against {right}");
+                }
             }
         }
     }
