@@ -112,12 +112,11 @@ pub(super) fn add(
     {
         topics.removals().check_room()?;
     }
-    if let Some(reference) = topics.at(&path).map(|topic| topic.info().id)
-        && let Some(info) = topics.remove(reference)
-    {
-        effects.push(Effect::TopicRemoved(info));
+    let (info, reference) =
+        topics.add_by(path, specification, context.index, sessions.is_sender_end_user());
+    if let Some(reference) = reference {
+        effects.push(Effect::TopicRemoved(reference));
     }
-    let info = topics.add_by(path, specification, context.index, sessions.is_sender_end_user());
     let (id, session) = (info.id, context.origin.session);
     if let Some(policy) = policy {
         let has_author = match policy.target() {

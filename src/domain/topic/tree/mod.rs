@@ -344,17 +344,17 @@ impl TopicTree {
         specification: Specification,
         added: Index,
     ) -> Arc<TopicInfo> {
-        self.add_by(path, specification, added, false)
+        self.add_by(path, specification, added, false).0
     }
 
-    /// The same for a client that may be an end user.
+    /// The same for a client that may be an end user. A topic at the path is removed, and is the second result.
     pub(crate) fn add_by(
         &mut self,
         path: TopicPath,
         specification: Specification,
         added: Index,
         is_end_user: bool,
-    ) -> Arc<TopicInfo> {
+    ) -> (Arc<TopicInfo>, Option<Arc<TopicInfo>>) {
         let owner_needs_permission = is_end_user && specification.owner().is_some();
         let (id, specification) = (TopicId(self.next_id), self.specifications.share(specification));
         let info = Arc::new(TopicInfo {
@@ -366,9 +366,10 @@ impl TopicTree {
             owner_needs_permission,
         });
         self.next_id = self.next_id.wrapping_add(1);
-        self.by_path.insert(ByPath(Arc::clone(&info)));
+        let former = self.by_path.insert(ByPath(Arc::clone(&info)));
+        let former = former.and_then(|former| self.release(former.0.id));
         self.hold(Topic::new(Arc::clone(&info), None, added, None, Headers::none()));
-        info
+        (info, former)
     }
 
     /// Adds a topic that a view has made, with its first value if it retains values; `derivation` views are between it and
@@ -458,6 +459,13 @@ impl TopicTree {
 
     /// Removes a topic.
     pub(crate) fn remove(&mut self, id: TopicId) -> Option<Arc<TopicInfo>> {
+        let info = self.release(id)?;
+        self.by_path.remove(&info.path);
+        Some(info)
+    }
+
+    /// Removes a topic from everything but the path order.
+    fn release(&mut self, id: TopicId) -> Option<Arc<TopicInfo>> {
         let topic = self.by_id.remove(id.0)?;
         self.topic_bytes -= topic.bytes();
         self.branches.follow(&topic.info.path, Some(topic.bytes()), None);
@@ -468,7 +476,6 @@ impl TopicTree {
         for item in topic.items() {
             self.sum.remove(item);
         }
-        self.by_path.remove(&topic.info.path);
         self.specifications.unshare(&topic.info.specification);
         Some(Arc::clone(&topic.info))
     }
@@ -575,6 +582,22 @@ mod tests {
         assert!(held(&tree, (Bound::Excluded(a()), Bound::Excluded(a()))).is_empty());
         assert!(held(&tree, (Bound::Excluded(a()), Bound::Included(a()))).is_empty());
         assert_eq!(held(&tree, a()..=a()), ["a"]);
+    }
+
+    #[test]
+    fn replacing_a_topic_equals_removing_it_and_adding_another() {
+        let texts: Vec<String> = (0..100).map(|number| format!("a/{number}")).collect();
+        let mut replacing = tree(&texts.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut removing = replacing.clone();
+        for text in &texts {
+            let specification = || Specification::plain(TopicType::String);
+            let removed = removing.remove(removing.at(&path(text)).unwrap().info().id);
+            let added = removing.add(path(text), specification(), Index(2));
+            let replaced = replacing.add_by(path(text), specification(), Index(2), false);
+            assert_eq!(replaced, (added, removed));
+            assert_eq!((replacing.hash(), replacing.bytes()), (removing.hash(), removing.bytes()));
+            assert_eq!(replacing.check(), Ok(()));
+        }
     }
 
     #[test]
