@@ -522,3 +522,38 @@ line() { echo "{\"topic\":\"$1\",\"value\":$2}"; }
     assert!(refused.contains("continue at line 1002"), "{refused}");
     assert_eq!(run(&cluster, "quorate topics get b/new"), "1\n");
 }
+
+#[test]
+fn a_large_load_joins_the_removal_policies_of_existing_topics_as_a_small_one_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    // The session of a load lasts until the shell closes its pipe. Only a line with the topic's properties joins its policy.
+    let script = r#"
+line() { echo "{\"topic\":\"$1\",\"value\":$2$3}"; }
+policy=',"properties":{"REMOVAL":"when this session closes"}'
+await() { timeout 60 bash -c "until $1; do sleep 0.1; done" 3>&- 4>&-; }
+mkfifo $DIR/first $DIR/second
+quorate topics load --typed - <$DIR/first >/dev/null 2>&1 &
+first=$!
+quorate topics load --typed - <$DIR/second >/dev/null 2>&1 &
+second=$!
+exec 3>$DIR/first 4>$DIR/second
+for topic in small/joined large/joined small/updated large/updated; do line p/$topic 1 "$policy"; done >&3
+await '[ "$(quorate topics get p/large/updated)" = 1 ]'
+{
+    line p/small/joined 2 "$policy"; line p/small/updated 2
+    for number in $(seq 1000); do line fill/$number 0; done
+    line p/large/joined 2 "$policy"; line p/large/updated 2
+} >&4
+await '[ "$(quorate topics get p/large/updated)" = 2 ]'
+exec 3>&-
+wait $first
+await '! quorate topics get p/small/updated && ! quorate topics get p/large/updated' >/dev/null
+quorate topics get p/small/joined
+quorate topics get p/large/joined
+exec 4>&-
+wait $second
+await '! quorate topics get p/small/joined && ! quorate topics get p/large/joined' >/dev/null
+"#;
+    assert_eq!(run(&cluster, script), "2\n2\n");
+}
