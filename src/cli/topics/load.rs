@@ -42,7 +42,7 @@ pub(super) struct Load {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
     /// The maximum number of updates in flight.
-    #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=1024))]
     window: u32,
     /// Whether slow subscribers may skip values of the topics that this command adds.
     #[arg(long, value_enum, default_value_t = Conflation::Off)]
