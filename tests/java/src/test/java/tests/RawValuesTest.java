@@ -106,16 +106,6 @@ class RawValuesTest {
     }
 
     @Test
-    void aTimeSeriesKeepsItsDeltasOfText() throws Exception {
-        say("{'p':'1.0','unsub':{'t':'1','reason':'removed'}}\n");
-        say("{'p':'1.0','sub':{'t':'1','path':'s','type':'binary','properties':{'TIME_SERIES':'true'}}}\n");
-        say(event("'v':'" + base64(noise(300)) + "'}\n"));
-        next(updates);
-        say(delta("[[0,5],[401,1]]}\n"));
-        assertArrayEquals(Arrays.copyOf(noise(300), 3), next(updates).value().asBytes());
-    }
-
-    @Test
     void aResendHasTheOriginalBytesInTheFormOfItsNode() throws Exception {
         byte[] value = noise(100_000);
         var written = client.set("é", value);

@@ -287,7 +287,7 @@ final class Deliveries {
     private void value(Kind kind, KnownTopic topic, Position position, JsonNode line) {
         JsonNode content = line.path("v");
         if (line.has("d") && topic.newest != null) {
-            content = hasRawValues && topic.hasByteDeltas
+            content = hasRawValues && topic.type.equals("binary")
                     ? Deltas.ofBytes(topic.newest.content(), line.path("d"))
                     : Deltas.ofText(topic.newest.content(), line.path("d"));
         }

@@ -18,8 +18,6 @@ public final class KnownTopic {
 
     final boolean retainsValues;
     final boolean isConflatable;
-    /** Whether its deltas apply to bytes on a connection with raw values. */
-    final boolean hasByteDeltas;
     /** The subscriptions whose selectors match, including those that are opening or closing. */
     final List<Subscription> routes = new ArrayList<>(1);
 
@@ -39,7 +37,6 @@ public final class KnownTopic {
         type = introduction.path("type").asText();
         properties = Json.texts(introduction.path("properties"));
         retainsValues = !has("DONT_RETAIN_VALUE", "true");
-        hasByteDeltas = type.equals("binary") && !has("TIME_SERIES", "true");
         isConflatable = retainsValues
                 && !has("TIME_SERIES", "true")
                 && !has("CONFLATION", "off")
