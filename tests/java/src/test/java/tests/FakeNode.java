@@ -1,5 +1,8 @@
 package tests;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import com.fasterxml.jackson.databind.JsonNode;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -20,6 +23,7 @@ import quorate.protocol.Json;
 final class FakeNode extends WebSocketServer {
     final BlockingQueue<WebSocket> arrivals = new LinkedBlockingQueue<>();
 
+    /** The messages that have raw values. */
     final BlockingQueue<ByteBuffer> binaryMessages = new LinkedBlockingQueue<>();
 
     private final CompletableFuture<Boolean> started = new CompletableFuture<>();
@@ -83,7 +87,11 @@ final class FakeNode extends WebSocketServer {
 
     @Override
     public void onMessage(WebSocket socket, ByteBuffer message) {
-        binaryMessages.add(message);
+        if (ISO_8859_1.decode(message.duplicate()).toString().indexOf(0xFF) < 0) {
+            onMessage(socket, UTF_8.decode(message).toString());
+        } else {
+            binaryMessages.add(message);
+        }
     }
 
     @Override

@@ -60,6 +60,9 @@ record Line(String json, List<byte[]> binaries) {
     /** Returns the line with raw values. */
     ByteBuffer raw() {
         byte[] text = json.getBytes(UTF_8);
+        if (binaries.isEmpty()) {
+            return ByteBuffer.wrap(text);
+        }
         int size = text.length;
         for (byte[] value : binaries) {
             size += Integer.BYTES + value.length;

@@ -1,5 +1,6 @@
 package quorate.protocol;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.ByteArrayOutputStream;
@@ -45,25 +46,32 @@ final class LineSplitter {
         if (unfilled != null) {
             fill(unfilled, piece);
         }
-        // The JDK's buffer hides its array, and is slow to search.
-        var rest = ByteBuffer.allocate(piece.remaining()).put(piece).flip();
+        // The JDK's buffer hides its array, and only a string is searched many bytes at a time.
+        var bytes = new byte[piece.remaining()];
+        piece.get(bytes);
+        var letters = new String(bytes, ISO_8859_1);
+        var rest = ByteBuffer.wrap(bytes);
+        int mark = -1;
         while (rest.hasRemaining()) {
+            int start = rest.position();
             if (unfilled == null) {
-                readText(rest, lines);
+                mark = mark < start ? find(letters, Byte.toUnsignedInt(Line.RAW_MARK), start) : mark;
+                readText(rest, Math.min(mark, find(letters, '\n', start)), lines);
             } else {
                 fill(unfilled, rest);
             }
         }
     }
 
+    private static int find(String letters, int wanted, int start) {
+        int at = letters.indexOf(wanted, start);
+        return at < 0 ? letters.length() : at;
+    }
+
     @SuppressWarnings("ByteBufferBackingArray")
-    private void readText(ByteBuffer piece, List<Line> lines) {
+    private void readText(ByteBuffer piece, int end, List<Line> lines) {
         byte[] bytes = piece.array();
         int start = piece.position();
-        int end = start;
-        while (end < bytes.length && bytes[end] != '\n' && bytes[end] != Line.RAW_MARK) {
-            end++;
-        }
         count(end - start);
         piece.position(Math.min(end + 1, bytes.length));
         boolean endsLine = end < bytes.length && bytes[end] == '\n';

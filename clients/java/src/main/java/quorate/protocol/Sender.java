@@ -48,11 +48,8 @@ final class Sender {
             return;
         }
         Line batch = takeBatch();
-        // The JDK encodes an array much faster than a string.
-        write(
-                sendsRawValues && !batch.binaries().isEmpty()
-                        ? batch.raw()
-                        : CharBuffer.wrap(batch.text().toCharArray()));
+        // The JDK encodes text one character at a time, and a string even more slowly than an array.
+        write(sendsRawValues ? batch.raw() : CharBuffer.wrap(batch.text().toCharArray()));
     }
 
     private Line takeBatch() {
