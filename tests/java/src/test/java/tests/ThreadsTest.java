@@ -8,6 +8,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import java.util.concurrent.Flow;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ThreadLocalRandom;
@@ -74,6 +75,28 @@ class ThreadsTest extends ClusterCase {
         gate.release();
         blocked.join();
         failure(QuorateException.SessionEnded.class, client.get("none"));
+    }
+
+    @Test
+    void threadsThatRunTheLoopInTurnLoseNoRequest() {
+        open(admin()).requests().handle("turns", request -> request.value()).join();
+        Client client = open(admin());
+        Executor ownThread = task -> new Thread(task).start();
+        IntStream.range(0, 4)
+                .mapToObj(caller -> CompletableFuture.runAsync(
+                        () -> {
+                            for (int number = 0; number < 200; number++) {
+                                // An interrupt must not close the socket to which the caller writes.
+                                Thread.currentThread().interrupt();
+                                Value sent = Value.of(caller + "é" + number);
+                                assertEquals(
+                                        sent,
+                                        client.requests().send("turns", sent).join());
+                            }
+                        },
+                        ownThread))
+                .toList()
+                .forEach(CompletableFuture::join);
     }
 
     @Test

@@ -25,7 +25,12 @@ public final class Calls {
         // The number of a call is valid on its connection only.
         Consumer<Object> answer = content -> {
             Line line = Json.line(Json.object("call", number, "answer", content));
-            threads.onLoop(() -> link.send(line));
+            if (threads.handlerPool.hasWaitingCalls()) {
+                // Their answers can share a write with this one.
+                threads.onLoop(() -> link.send(line));
+            } else {
+                threads.onLoopHere(() -> link.send(line));
+            }
         };
         String kind = Json.kind(asked);
         JsonNode call = asked.path(kind);

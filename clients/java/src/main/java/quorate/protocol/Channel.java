@@ -35,6 +35,8 @@ public final class Channel {
      */
     private enum Origin {
         PROGRAM,
+        /** A call of the program that never comes from within the library's monitors. */
+        REQUEST,
         LIBRARY,
         LOGIN
     }
@@ -107,7 +109,8 @@ public final class Channel {
     public CompletableFuture<JsonNode> reply(Read read) {
         Origin origin =
                 switch (read.kind()) {
-                    case QUERY, REQUEST -> Origin.PROGRAM;
+                    case QUERY -> Origin.PROGRAM;
+                    case REQUEST -> Origin.REQUEST;
                     case POLL -> Origin.LIBRARY;
                     case LOGIN -> Origin.LOGIN;
                 };
@@ -172,22 +175,27 @@ public final class Channel {
             return failedFuture(tooLarge);
         }
         long limit = session.settings.bufferBytes();
-        if (origin == Origin.PROGRAM && pendingBytes.get() > limit) {
+        if ((origin == Origin.PROGRAM || origin == Origin.REQUEST) && pendingBytes.get() > limit) {
             return failedFuture(Failures.of(
                     Failures.TOO_MANY,
                     "over " + limit + " bytes of calls are unanswered: wait for earlier calls, or raise bufferBytes"));
         }
         long bytes = text.length() + CALL_OVERHEAD_BYTES;
         var outcome = new CompletableFuture<T>();
-        pendingBytes.addAndGet(bytes);
+        boolean isAlone = pendingBytes.getAndAdd(bytes) == 0;
         outcome.whenComplete((value, error) -> pendingBytes.addAndGet(-bytes));
-        threads.onLoop(() -> {
+        Runnable task = () -> {
             if (session.end == null || (origin == Origin.LOGIN && !session.ended.isDone())) {
                 submit.accept(text, outcome);
             } else {
                 outcome.completeExceptionally(Failures.after(session.end, false));
             }
-        });
+        };
+        if (isAlone && origin == Origin.REQUEST) {
+            threads.onLoopHere(task);
+        } else {
+            threads.onLoop(task);
+        }
         return outcome;
     }
 }

@@ -28,6 +28,10 @@ final class HandlerPool implements Executor {
         }
     }
 
+    synchronized boolean hasWaitingCalls() {
+        return !waiting.isEmpty();
+    }
+
     private void work() {
         for (Runnable call = take(true); call != null; call = take(false)) {
             call.run();

@@ -19,6 +19,8 @@ import quorate.QuorateException;
 final class Link implements WebSocket.Listener {
     private static final int PIECES_AHEAD = 256;
     private static final int CLOSE_CODE_BASE = 4_000;
+    /** Reading this many lines costs less than waking a thread for them. */
+    private static final int FEW_LINES = 16;
 
     final URI url;
     final Queue<Line> lines = new ArrayDeque<>();
@@ -147,11 +149,16 @@ final class Link implements WebSocket.Listener {
         var found = new ArrayList<Line>();
         try {
             split.accept(found);
-            threads.onLoop(() -> take(from, size, found));
         } catch (QuorateException tooLong) {
             isMalformed = true;
             threads.onLoop(() -> take(from, size, found));
             ended(tooLong);
+            return null;
+        }
+        if (found.size() <= FEW_LINES) {
+            threads.onLoopHere(() -> take(from, size, found));
+        } else {
+            threads.onLoop(() -> take(from, size, found));
         }
         return null;
     }

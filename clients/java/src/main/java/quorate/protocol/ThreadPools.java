@@ -11,6 +11,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 
@@ -28,7 +29,8 @@ final class ThreadPools {
     private final Set<Thread> started = ConcurrentHashMap.newKeySet();
     private final ExecutorService workers = Executors.newCachedThreadPool(task -> thread(task, "worker", true));
     private final @Nullable SSLContext tls;
-    private int clients;
+    /** The monitor of {@code OPEN} guards its changes. */
+    private final AtomicInteger clients = new AtomicInteger();
 
     private ThreadPools(@Nullable SSLContext tls) {
         this.tls = tls;
@@ -44,8 +46,8 @@ final class ThreadPools {
                     OPEN.stream().filter(open -> Objects.equals(open.tls, tls)).toList();
             ThreadPools pools = fitting.size() < Runtime.getRuntime().availableProcessors()
                     ? new ThreadPools(tls)
-                    : Collections.min(fitting, Comparator.comparingInt(open -> open.clients));
-            if (pools.clients++ == 0) {
+                    : Collections.min(fitting, Comparator.comparingInt(open -> open.clients.get()));
+            if (pools.clients.getAndIncrement() == 0) {
                 OPEN.add(pools);
             }
             return pools;
@@ -54,14 +56,19 @@ final class ThreadPools {
 
     void release() {
         synchronized (OPEN) {
-            if (--clients > 0) {
+            if (clients.decrementAndGet() > 0) {
                 return;
             }
             OPEN.remove(this);
         }
-        dialer.stop();
+        // The caller may be the HTTP client's own thread.
+        loop.execute(dialer::stop);
         loop.shutdown();
         workers.shutdown();
+    }
+
+    boolean isShared() {
+        return clients.get() > 1;
     }
 
     void execute(Runnable task) {

@@ -10,6 +10,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -17,16 +18,22 @@ import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 
-/** Runs the tasks of one client: on a loop that owns the state of its sessions, or on workers if they may block. */
+/**
+ * Runs the tasks of one client: on a loop that owns the state of its sessions, or on workers if they may block. One
+ * thread at a time runs the loop, and no other thread waits for it.
+ */
 public final class Threads {
     /** The logger of the library. */
     public static final System.Logger LOG = System.getLogger("quorate");
 
     private static final long STOP_MS = 2_000;
+    /** A line, its consequences and the write that they cause take a turn each. */
+    private static final int TURNS_MAX = 4;
 
     /** Runs the calls of handlers. */
-    public final Executor handlers = new HandlerPool(this);
+    public final Executor handlers;
 
+    final HandlerPool handlerPool = new HandlerPool(this);
     final ThreadPools pools;
 
     private final @Nullable ClassLoader loader = Thread.currentThread().getContextClassLoader();
@@ -36,40 +43,53 @@ public final class Threads {
     private int unfinished;
     private volatile boolean isStopped;
     private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
-    private final AtomicBoolean isScheduled = new AtomicBoolean();
+    /** Whether a thread is running the loop, or is about to. */
+    private final AtomicBoolean isClaimed = new AtomicBoolean();
+
     private final Queue<Runnable> ticking = new ConcurrentLinkedQueue<>();
     private final AtomicBoolean isTickScheduled = new AtomicBoolean();
     final Completions completions = new Completions(this);
 
     public Threads(@Nullable SSLContext tls) {
+        handlers = handlerPool;
         pools = ThreadPools.acquire(tls);
     }
 
     /** Runs tasks in order. After the stop, the caller runs them, so that late calls fail instead of waiting. */
     public void onLoop(Runnable task) {
-        tasks.add(task);
-        if (!isScheduled.get() && isScheduled.compareAndSet(false, true)) {
-            after(0, this::drain);
+        if (addAndClaim(task)) {
+            wake();
         }
-        if (isStopped && !Thread.holdsLock(this)) {
+    }
+
+    /**
+     * Like {@link #onLoop}, but the caller runs an idle loop itself, which saves waking a thread. It must hold none of
+     * the library's monitors. Clients that share threads do not do this: while one of them occupied the thread that
+     * reads the sockets, the timers of the others would see silence.
+     */
+    void onLoopHere(Runnable task) {
+        if (pools.isShared()) {
+            onLoop(task);
+        } else if (addAndClaim(task)) {
             drain();
         }
     }
 
     /** Runs a task on the loop later, unless the client has stopped by then. */
     public Future<?> after(long milliseconds, Runnable task) {
+        var timer = new Timer(() -> {
+            if (!isStopped) {
+                exclusively(task);
+            }
+        });
+        Runnable fire = () -> {
+            if (addAndClaim(timer)) {
+                drain();
+            }
+        };
         try {
-            return pools.loop.schedule(
-                    () -> {
-                        if (!isStopped) {
-                            exclusively(task);
-                        }
-                        if (isStopped) {
-                            drain();
-                        }
-                    },
-                    milliseconds,
-                    TimeUnit.MILLISECONDS);
+            timer.alarm = pools.loop.schedule(fire, milliseconds, TimeUnit.MILLISECONDS);
+            return timer;
         } catch (RejectedExecutionException stopped) {
             return failedFuture(stopped);
         }
@@ -148,9 +168,42 @@ public final class Threads {
         return System.nanoTime() / 1_000_000;
     }
 
-    /** Later tasks wait for the next turn, so that a busy caller cannot starve the timers. */
-    private synchronized void drain() {
-        isScheduled.set(false);
+    /** Returns whether the caller must see to it that the loop runs. */
+    private boolean addAndClaim(Runnable task) {
+        tasks.add(task);
+        if (!isStopped) {
+            return claim();
+        }
+        if (!Thread.holdsLock(this)) {
+            runTurn();
+        }
+        return false;
+    }
+
+    private boolean claim() {
+        return !isClaimed.get() && isClaimed.compareAndSet(false, true);
+    }
+
+    private void wake() {
+        try {
+            pools.loop.execute(this::drain);
+        } catch (RejectedExecutionException stopped) {
+            runTurn();
+        }
+    }
+
+    /** Gives the thread back after a few turns, so that a busy caller cannot starve the timers or the sockets. */
+    private void drain() {
+        for (int turn = 0; turn < TURNS_MAX && !tasks.isEmpty(); turn++) {
+            runTurn();
+        }
+        isClaimed.set(false);
+        if (!tasks.isEmpty() && claim()) {
+            wake();
+        }
+    }
+
+    private synchronized void runTurn() {
         Runnable task;
         for (int left = tasks.size(); (left > 0 || isStopped) && (task = tasks.poll()) != null; left--) {
             exclusively(task);
@@ -162,6 +215,23 @@ public final class Threads {
             task.run();
         } catch (RuntimeException | Error error) {
             LOG.log(Level.ERROR, "a task of the Quorate client has failed", error);
+        }
+    }
+
+    /** A timer can still be cancelled after its alarm, while it waits behind other tasks. */
+    private static final class Timer extends FutureTask<Boolean> {
+        volatile @Nullable Future<?> alarm;
+
+        Timer(Runnable task) {
+            super(task, true);
+        }
+
+        @Override
+        protected void done() {
+            Future<?> pending = alarm;
+            if (pending != null) {
+                pending.cancel(false);
+            }
         }
     }
 }
