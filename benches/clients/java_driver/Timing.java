@@ -6,8 +6,8 @@ import static driver.Row.seconds;
 import static driver.Row.start;
 import static driver.Row.text;
 
+import java.lang.management.ManagementFactory;
 import java.util.ArrayList;
-import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executors;
@@ -36,41 +36,60 @@ final class Timing {
         AutoCloseable listen(Consumer<String> receive) throws Exception;
     }
 
+    private static final double WARM_UP_S_MAX = 12;
+    private static final double COMPILING_SHARE_MAX = 0.1;
+
     private static int next = (int) (System.currentTimeMillis() % 1_000_000) * 1000;
 
     private static double now() {
         return System.nanoTime() / 1e9;
     }
 
-    /** Keeps {@code window} operations in flight, first to warm up and then timed. An operation may give a future. */
+    /**
+     * Keeps {@code window} operations in flight, first to warm up and then timed. An operation may give a future. The
+     * warm-up is repeated while the JIT compiler is busy, because that can take more CPU time than the client.
+     */
     static void repeat(Operation operation) throws Exception {
+        double warm = seconds("warm"), limit = now() + WARM_UP_S_MAX, before;
+        do {
+            before = compilingSeconds();
+            keepInFlight(operation, warm);
+        } while (warm > 0 && compilingSeconds() - before > COMPILING_SHARE_MAX * warm && now() < limit);
+        start();
+        double began = now();
+        Times times = keepInFlight(operation, seconds("seconds"));
+        report((long) times.count() * of("each"), now() - began, times, "");
+    }
+
+    private static double compilingSeconds() {
+        return ManagementFactory.getCompilationMXBean().getTotalCompilationTime() / 1e3;
+    }
+
+    private static Times keepInFlight(Operation operation, double seconds) throws Exception {
         int window = of("window");
-        for (String phase : List.of("warm", "seconds")) {
-            if (phase.equals("seconds")) start();
-            var times = new Times();
-            var free = new Semaphore(window);
-            var failure = new CompletableFuture<Void>();
-            double began = now(), until = began + seconds(phase);
-            while (now() < until && !failure.isDone()) {
-                free.acquire();
-                double sent = now();
-                Object outcome = operation.run(next++);
-                if (outcome instanceof CompletableFuture<?> future && window > 1) {
-                    future.whenComplete((result, error) -> {
-                        if (error != null) failure.completeExceptionally(error);
-                        times.add(now() - sent);
-                        free.release();
-                    });
-                } else {
-                    if (outcome instanceof CompletableFuture<?> future) future.join();
+        var times = new Times();
+        var free = new Semaphore(window);
+        var failure = new CompletableFuture<Void>();
+        double until = now() + seconds;
+        while (now() < until && !failure.isDone()) {
+            free.acquire();
+            double sent = now();
+            Object outcome = operation.run(next++);
+            if (outcome instanceof CompletableFuture<?> future && window > 1) {
+                future.whenComplete((result, error) -> {
+                    if (error != null) failure.completeExceptionally(error);
                     times.add(now() - sent);
                     free.release();
-                }
+                });
+            } else {
+                if (outcome instanceof CompletableFuture<?> future) future.join();
+                times.add(now() - sent);
+                free.release();
             }
-            free.acquire(window);
-            failure.getNow(null);
-            if (phase.equals("seconds")) report((long) times.count() * of("each"), now() - began, times, "");
         }
+        free.acquire(window);
+        failure.getNow(null);
+        return times;
     }
 
     static void once(Callable<Integer> action) throws Exception {
