@@ -205,6 +205,43 @@ class RawValues(FakeCase):
                     splitter.add(piece)
                 self.assertEqual(list(map(load, lines)), [{"a": "é"}, [value, b"", "NaN", b"\n"], [b"\xff"], {}])
 
+    async def test_items_of_every_shape_in_a_binary_message(self) -> None:
+        subscribing = asyncio.create_task(self.client.subscribe("?a/").__aenter__())
+        await self.peer.next()
+        lines = r"""
+            {"ok":[1,1,"2.0"]}
+            {"p":"2.0","events":{}}
+            {"p":"2.0","initial":{"request":1,"bulk":1}}
+            {"item":{"t":"1","path":"a/é","type":"json"},"version":"3.10","v":{"n":0.10,"v":"é"}}
+            {"item":{"t":"1","path":"a/é","type":"json"},"version":"3.11","v":"a known topic"}
+            {"item":{"t":"2","path":"a/\"","type":"string"},"version":"1.2","v":"x"}
+            {"item":{"t":"3","path":"a/c","type":"int64"},"version":"1.3","v":"7"}
+            {"item":{"t":"4","path":"a/d","type":"json"},"version":"1.4","v":null,"h":{"k":"v"}}
+            {"item":{"t":"5","path":"a/e","type":"json"},"version":"1.5","v":{"h":{"k":"v"}}}
+            {"item":{"t":"6","path":"a/f","type":"binary"},"version":"1.6","v":"AP8="}
+            {"item":{"t":"7","path":"a/g","type":"json"},"version":"1.7"}
+            {"item":{"t":"8","path":"ab/c","type":"json"},"version":"1.8","v":1}
+            {"bulk_end":{}}
+            {"p":"3.10.1","last":true,"t":"1","v":"not above the item"}
+            {"p":"4.0","last":true,"t":"1","d":[[0,9],"}"],"base":"3.10"}
+        """
+        await self.peer.socket.send("".join(f"{line}\n" for line in map(str.strip, lines.splitlines())).encode())
+        expected = []
+        values: list[tuple[str, Any, str, dict[str, str]]] = [
+            ("a/é", {"n": Decimal("0.10"), "v": "é"}, "3.10", {}),
+            ('a/"', "x", "1.2", {}),
+            ("a/c", 7, "1.3", {}),
+            ("a/d", None, "1.4", {"k": "v"}),
+            ("a/e", {"h": {"k": "v"}}, "1.5", {}),
+            ("a/f", b"\0\xff", "1.6", {}),
+        ]
+        for fields in values:
+            expected += [quorate.Event("subscribed", fields[0]), quorate.Event("value", *fields, initial=True)]
+        expected += [quorate.Event("subscribed", "a/g"), quorate.Event("initial")]
+        expected.append(quorate.Event("value", "a/é", {"n": Decimal("0.10")}, "4.0"))
+        events = await subscribing
+        self.assertEqual([await anext(events) for _ in expected], expected)
+
     async def test_a_length_beyond_the_limit_ends_the_session(self) -> None:
         await self.peer.socket.send(b'{"v":\xff\xff\xff\xff\xff')
         await self.client._session.ended
@@ -231,7 +268,7 @@ class RawValues(FakeCase):
         self.assertEqual(await writing, "2.0")
 
     async def test_what_no_node_could_read_is_not_sent(self) -> None:
-        with self.fails(308):
+        with self.fails(308, r"has 15000\d\d bytes"):
             await self.client.set("a", bytes(1_500_000))
         for value, type in ((2000, "binary"), ("text", "binary"), ([self.BYTES], "json")):
             with self.assertRaises(TypeError):

@@ -1,7 +1,7 @@
 """What a program opens and has to close: with `async with`, or with `await` and `close`."""
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from typing import Any, Generic, Self, TypeVar
 
 from ._protocol.event_queue import EventQueue
@@ -54,9 +54,9 @@ class Stream(Resource, AsyncIterator[Item]):
     def __init__(self, inbox: Inbox[Item], close: Callable[[], Awaitable[None]] | None = None) -> None:
         self._inbox, self._close = inbox, close
 
-    async def __anext__(self) -> Item:
+    def __anext__(self) -> Coroutine[Any, Any, Item]:
         self._check()
-        return await anext(self._inbox)
+        return self._inbox.__anext__()
 
     def _check(self) -> None:
         """Raises if this stream cannot be read."""

@@ -32,8 +32,8 @@ class Base:
         """The ID of the client's session. A renewed session has another one."""
         return self._session.id
 
-    async def _write(self, command: Json, timeout: float | None = None) -> Json:
-        return await self._session.command(command, self._write_timeout if timeout is None else timeout)
+    def _write(self, command: Json, timeout: float | None = None) -> Awaitable[Json]:
+        return self._session.command(command, self._write_timeout if timeout is None else timeout)
 
     def _reader(self, level: ReadLevel, at_least: str | None, timeout: float | None) -> Reader:
         if level not in READ_LEVELS:

@@ -1,5 +1,6 @@
 """Which events have arrived, and where to resume: `docs/reference/protocol.md`, §6 and §8. It does no IO."""
 
+import re
 from dataclasses import dataclass
 
 from .deltas import MissingBaseError, patched, patched_bytes, value_text_of
@@ -10,6 +11,10 @@ from .subscriptions import Subscriber, Subscriptions
 
 # The request of an `initial` that ends a reset or a resume, and the first of those that end changes by others.
 EVERYTHING, BY_OTHERS = 0, 2**62
+LAST_ORDINAL = 2**32  # One command can set a topic more than once; an initial value is the last one.
+PLAIN_ITEM = re.compile(
+    rb'\{"item":\{"t":"(\d+)","path":"([^"\\]+)","type":"(json|string|int64|double)"\},"version":"((\d+)\.(\d+))","v":'
+)
 
 
 @dataclass(slots=True)
@@ -95,6 +100,21 @@ class Deliveries:
                 return
         self._subscriptions.settle()
 
+    def take_plain_item(self, text: bytes) -> bool:
+        """Takes an item of a new topic with a text value, no properties and no headers. Other lines are for `take`.
+
+        Such items come in great numbers, and each loop parses the value anyway when it reads the event.
+        """
+        if not (self._announced and (item := PLAIN_ITEM.match(text))) or text.find(b'"h"') >= 0:
+            return False
+        id, path, type, version, entry, place = item.groups()
+        if not (topic := self._add_topic(id.decode(), path.decode(), type.decode(), {}, True)):
+            return False
+        topic.until = (int(entry), int(place), LAST_ORDINAL)
+        topic.newest = update = Update(topic, version.decode(), text[item.end() :], False, None, False, False)
+        self._subscriptions.update(update, True)
+        return True
+
     def take(self, line: Json, text: bytes) -> None:
         self.settle(line)
         position = position_of(line["p"]) if "p" in line else ()
@@ -138,13 +158,20 @@ class Deliveries:
                 self._delivered()
 
     def _introduce(self, fields: Json, line: Json, text: bytes) -> None:
-        if fields["t"] not in self._topics:
-            topic = self._topics[fields["t"]] = KnownTopic(fields["path"], fields["type"], fields.get("properties", {}))
-            self._too_slow.discard(fields["t"])
-            self._subscriptions.add_topic(topic, "item" in line)
-            if "v" in line:
-                # One command can set a topic more than once; an initial value is the last one.
-                self._value(topic, (*position_of(line["version"]), 2**32), line, text)
+        topic = self._add_topic(
+            fields["t"], fields["path"], fields["type"], fields.get("properties", {}), "item" in line
+        )
+        if topic and "v" in line:
+            self._value(topic, (*position_of(line["version"]), LAST_ORDINAL), line, text)
+
+    def _add_topic(self, id: str, path: str, type: str, properties: Json, is_initial: bool) -> KnownTopic | None:
+        """None if the topic is known."""
+        if id in self._topics:
+            return None
+        topic = self._topics[id] = KnownTopic(path, type, properties)
+        self._too_slow.discard(id)
+        self._subscriptions.add_topic(topic, is_initial)
+        return topic
 
     def _value(self, topic: KnownTopic, position: Position, line: Json, text: bytes) -> None:
         if "d" in line:

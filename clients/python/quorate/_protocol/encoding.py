@@ -73,7 +73,7 @@ def dump(message: object) -> bytes:
             size += 4 * math.ceil(len(value) / 3) - len(RAW_PLACE)
         line = b"".join(parts)
     if size > MESSAGE_BYTES_MAX:
-        raise QuorateError(f"the message has {size} bytes: send values of at most 1 MiB (308)", 308)
+        raise QuorateError(f"the message has {len(line)} bytes: send values of at most 1 MiB (308)", 308)
     return line
 
 
@@ -181,7 +181,8 @@ def decode(type: str, value: Any) -> Any:
 
 
 def position_of(text: str) -> Position:
-    return tuple(map(int, text.split(".")))
+    parts = text.split(".")
+    return (int(parts[0]), int(parts[1])) if len(parts) == 2 else tuple(map(int, parts))
 
 
 def text_of(position: Position) -> str:

@@ -80,9 +80,13 @@ class Update:
         return self.is_single and self.topic.is_conflated and self.is_stored
 
 
+# A path means the event `subscribed`. Unlike a waiting `Event`, it gives the garbage collector no work.
+Content = Event | Update | str
+
+
 @dataclass(slots=True)
 class Entry:
-    content: Event | Update
+    content: Content
     size: int
     time: float
     is_initial: bool = False
@@ -108,14 +112,15 @@ class EventQueue(Inbox[Any]):
         self._open_count = self._open_bytes = 0
         backlog.queues.add(self)
 
-    def add(self, content: Event | Update, is_initial: bool = False) -> None:
+    def add(self, content: Content, is_initial: bool = False) -> None:
         if self.has_ended:
             return
-        if isinstance(content, Event):
-            size = EVENT_BYTES + len(content.path)
-        else:
+        if isinstance(content, Update):
             size = EVENT_BYTES + len(content.payload)
-            self.has_skippable = self.has_skippable or content.is_skippable
+            if content.is_single and not self.has_skippable:
+                self.has_skippable = content.is_skippable
+        else:
+            size = EVENT_BYTES + len(content if isinstance(content, str) else content.path)
         is_exempt = is_initial or self.owes_initial
         if not is_exempt:
             self._open_bytes += size
@@ -126,7 +131,9 @@ class EventQueue(Inbox[Any]):
             self._exempt_bytes += size
         self._open_count += 1
         self.has_events = True
-        self.put(Entry(content, size, monotonic(), is_initial, is_exempt))
+        if not self.items:
+            self._changed.set()  # Otherwise a loop can only be waiting for `end_batch`.
+        self.items.append(Entry(content, size, monotonic(), is_initial, is_exempt))
 
     def end_batch(self) -> None:
         if self._open_count and not self.has_ended:
@@ -155,7 +162,7 @@ class EventQueue(Inbox[Any]):
             content, count = entry.content, 0
             if isinstance(content, Event):
                 count = content.skipped
-            elif content.is_skippable and not entry.is_exempt:
+            elif isinstance(content, Update) and content.is_skippable and not entry.is_exempt:
                 if entry.time >= before:
                     self.has_skippable = True
                 elif newest[content.topic] is not entry:
@@ -211,15 +218,16 @@ class EventQueue(Inbox[Any]):
             entry.size = 0
             self.items.appendleft(entry)
 
-    def unpack(self, popped: Entry | list[Entry]) -> Event | list[Event]:
-        return list(map(self._event_of, popped)) if isinstance(popped, list) else self._event_of(popped)
-
-    def _event_of(self, entry: Entry) -> Event:
-        if isinstance(it := entry.content, Event):
+    def unpack(self, popped: Entry | list[Entry]) -> Any:
+        if isinstance(popped, list):
+            return list(map(self.unpack, popped))
+        if isinstance(it := popped.content, str):
+            return new_event("subscribed", it, None, "", {}, False, False, "", 0)
+        if not isinstance(it, Update):
             return it
         value = it.payload if it.is_binary else decode(it.topic.type, load(it.payload, self._decimals))
         headers = dict(it.headers) if it.headers else {}
-        return new_event("value", it.topic.path, value, it.version, headers, entry.is_initial, it.is_transient, "", 0)
+        return new_event("value", it.topic.path, value, it.version, headers, popped.is_initial, it.is_transient, "", 0)
 
     def _pop_entry(self) -> Entry:
         entry: Entry = self.items.popleft()

@@ -35,6 +35,7 @@ class Outbox:
         self._yielding: set[asyncio.Future[Json]] = set()
         self._pause: asyncio.TimerHandle | None = None
         self._deadlines = Deadlines()
+        self._loop = asyncio.get_running_loop()  # A future that has to look its loop up makes a system call.
 
     def submit(self, command: Json) -> asyncio.Future[Json]:
         answer: asyncio.Future[Json] = asyncio.Future()
@@ -55,7 +56,7 @@ class Outbox:
         self, command: Json | Callable[[], Awaitable[Json]], timeout: float | None, *, is_control: bool = False
     ) -> Json:
         """Returns the answer. A function that prepares a command keeps its place, so later ones do not overtake it."""
-        answer: asyncio.Future[Json] = asyncio.Future()
+        answer: asyncio.Future[Json] = asyncio.Future(loop=self._loop)
         overtaken = []
         if is_control and callable(command):
             self._yielding.add(answer)
@@ -143,12 +144,13 @@ class Outbox:
     def _flush(self) -> None:
         self._cursor = max(self._cursor, self.first)
         while self.link and not (self._pause or self.is_held) and self._cursor < self.first + self._window:
-            if self._cursor in self._sent:
-                self.link.send(b'{"n":%d,"command":%b}' % (self._cursor, self._sent[self._cursor][1]))
-                self._cursor += 1
-            elif not self._waiting or not next(iter(self._waiting.values())):
-                return
-            elif not (entry := self._waiting.popitem(last=False))[0].done():
+            if not (entry := self._sent.get(self._cursor)):
+                if not self._waiting or not self._waiting[next(iter(self._waiting))]:
+                    return
+                if (entry := self._waiting.popitem(last=False))[0].done():
+                    continue
                 self._sent[self._cursor] = entry
                 self._unsent.discard(entry[0])
                 self._on_numbered(self._cursor, entry[1])
+            self.link.send(b'{"n":%d,"command":%b}' % (self._cursor, entry[1]))
+            self._cursor += 1

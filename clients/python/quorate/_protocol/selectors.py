@@ -57,6 +57,9 @@ def _member(text: str) -> Member:
         )
     lead = list(takewhile(lambda segment: not SPECIAL.search(segment), segments))
     patterns = [compiled(segment) for segment in segments[len(lead) :]]
+    if not patterns and has_below:
+        below = f"{expression}/"
+        return Member(expression, lambda path: path.startswith(below) or (has_itself and path == expression))
 
     def matches(path: str) -> bool:
         names = path.split("/")

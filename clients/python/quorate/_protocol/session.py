@@ -360,9 +360,12 @@ class Session:
             link.send(dump({"r": 0, "read": {"level": "stale", "query": "ping"}}))
 
     def _take(self, link: Link, text: bytes) -> None:
+        is_held = link.held or self.backlog.is_full
+        if not is_held and self._deliveries.take_plain_item(text):
+            return
         line = load(text, self.decimals)
         if "p" in line or "item" in line or "bulk_end" in line:
-            if link.held or self.backlog.is_full:
+            if is_held:
                 return link.held.append(text)
             return self._take_event(line, text)
         match line:

@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import Callable, Iterable
 
-from .._values import Event, QuorateError, new_event
+from .._values import Event, QuorateError
 from .backlog import Backlog
-from .event_queue import EventQueue, KnownTopic, Update
+from .event_queue import Content, EventQueue, KnownTopic, Update
 from .selectors import Member, ancestors_of
 
 ALL_TOPICS = [Member("", lambda _: True)]
@@ -46,6 +46,10 @@ class Subscriptions:
         # A subscriber is attached at the place of its selection in the event stream, and gets events from then on.
         self._attached: dict[Subscriber, None] = {}
         self._by_prefix: dict[str, dict[Subscriber, list[Member]]] = {}
+        # Topics mostly arrive in the order of their paths, so neighbours share the search and its result.
+        self._parent: str | None = None
+        self._above: list[tuple[Subscriber, Member]] = []  # The members whose prefix is `_parent` or above it.
+        self._queues: tuple[EventQueue, ...] = ()
         self._open: set[EventQueue] = set()  # They have an unfinished batch.
         self._due: dict[Subscriber, None] = {}  # They get their event `initial` at the end of the batch.
         self._renewing: set[Subscriber] = set()
@@ -77,12 +81,13 @@ class Subscriptions:
         if subscriber is None or subscriber.has_ended or not subscriber.members or subscriber in self._attached:
             return
         self._attached[subscriber] = None
+        self._parent = None
         for member in subscriber.members:
             self._by_prefix.setdefault(member.prefix, {}).setdefault(subscriber, []).append(member)
         for topic in sorted(self._topics_of(subscriber), key=lambda topic: topic.path):
             if not subscriber.has_ended:
                 topic.queues += (subscriber,)
-                subscriber.add(Event("subscribed", topic.path))
+                subscriber.add(topic.path)
                 if topic.newest and topic.is_retained and not topic.newest.clears:
                     subscriber.add(topic.newest, is_initial=True)
 
@@ -95,16 +100,26 @@ class Subscriptions:
     def add_topic(self, topic: KnownTopic, is_initial: bool) -> None:
         path = topic.path
         self._topics[path] = topic
+        if (parent := path.rpartition("/")[0]) != self._parent:
+            self._parent, self._above = parent, self._members_at((*ancestors_of(path), ""))
+        candidates = self._members_at((path,)) + self._above if path in self._by_prefix else self._above
         matching: dict[Subscriber, None] = {}
-        for prefix in (path, *ancestors_of(path), ""):
-            if subscribers := self._by_prefix.get(prefix):
-                for subscriber, members in subscribers.items():
-                    for _, matches in members:
-                        if matches(path) if matches else prefix == path:
-                            matching[subscriber] = None
-                            break
-        topic.queues = tuple(matching)
-        self._send(topic.queues, new_event("subscribed", path, None, "", {}, False, False, "", 0), is_initial)
+        for subscriber, (prefix, matches) in candidates:
+            if subscriber not in matching and (matches(path) if matches else prefix == path):
+                matching[subscriber] = None
+        if (queues := tuple(matching)) != self._queues:
+            self._queues = queues
+        topic.queues = self._queues
+        self._send(topic.queues, path, is_initial)
+
+    def _members_at(self, prefixes: Iterable[str]) -> list[tuple[Subscriber, Member]]:
+        return [
+            (subscriber, member)
+            for prefix in prefixes
+            if prefix in self._by_prefix
+            for subscriber, members in self._by_prefix[prefix].items()
+            for member in members
+        ]
 
     def update(self, update: Update, is_initial: bool) -> None:
         self._send(update.topic.queues, update, is_initial)
@@ -156,7 +171,7 @@ class Subscriptions:
             if not (queue := self._open.pop()).owes_initial:
                 queue.end_batch()
 
-    def _send(self, queues: Iterable[EventQueue], content: Event | Update, is_initial: bool = False) -> None:
+    def _send(self, queues: Iterable[EventQueue], content: Content, is_initial: bool = False) -> None:
         for queue in queues:
             self._open.add(queue)
             queue.add(content, is_initial)
@@ -165,6 +180,7 @@ class Subscriptions:
         if subscriber not in self._attached:
             return
         del self._attached[subscriber]
+        self._parent, self._above, self._queues = None, [], ()
         for prefix in {member.prefix for member in subscriber.members}:
             del self._by_prefix[prefix][subscriber]
             if not self._by_prefix[prefix]:
