@@ -199,6 +199,21 @@ test('a socket class that ignores binaryType ends the session, instead of losing
   await failure;
 });
 
+test('connect names the remedy for a socket class that ignores binaryType', async () => {
+  class WebSocket {
+    constructor() {
+      queueMicrotask(() => this.onopen());
+    }
+
+    send() {
+      this.onmessage({ data: new Blob([rawLines({ welcome: { ...WELCOME, ...RAW } })]) });
+    }
+
+    close() {}
+  }
+  await assert.rejects(connect('http://127.0.0.1:1', { WebSocket, connectTimeout: 2_000 }), { code: 103, message: /binaryType/ });
+});
+
 test('a program that changes a received array does not change the base of the next delta', async (t) => {
   const start = noise(2_000);
   for (const v of [start, base64(start)]) {

@@ -140,7 +140,7 @@ export class Connection {
       };
       const timer = setTimeout(() => take(), ATTEMPT_MS);
       this.take = take;
-      this.ended = () => take();
+      this.ended = (refused) => take(refused && /** @type {Wire.Line} */ ({ refused }));
       this.pump();
       // It may have ended before its turn.
       if (this.isClosed) take();
