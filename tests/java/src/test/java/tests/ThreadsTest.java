@@ -10,10 +10,15 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Flow;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.logging.Logger;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.condition.EnabledForJreRange;
+import org.junit.jupiter.api.condition.JRE;
 import quorate.Client;
 import quorate.Event;
 import quorate.Lock;
@@ -21,6 +26,7 @@ import quorate.QuorateException;
 import quorate.TopicType;
 import quorate.Value;
 import quorate.Verdict;
+import quorate.protocol.Threads;
 
 class ThreadsTest extends ClusterCase {
     @Test
@@ -97,6 +103,44 @@ class ThreadsTest extends ClusterCase {
                         ownThread))
                 .toList()
                 .forEach(CompletableFuture::join);
+    }
+
+    @Test
+    void theLoopSurvivesALoggerThatThrows() throws Exception {
+        var threads = new Threads(null);
+        Logger logger = Logger.getLogger("quorate");
+        logger.setFilter(entry -> {
+            throw new IllegalStateException("the logger is broken");
+        });
+        try {
+            var later = new CompletableFuture<Boolean>();
+            threads.onLoop(() -> Threads.LOG.log(System.Logger.Level.WARNING, "a warning"));
+            threads.onLoop(() -> later.complete(true));
+            assertTrue(later.get(5, TimeUnit.SECONDS));
+        } finally {
+            logger.setFilter(null);
+            threads.stop();
+            threads.awaitEnd();
+        }
+    }
+
+    @Test
+    @EnabledForJreRange(min = JRE.JAVA_21)
+    void aVirtualThreadDoesNotRunTheLoop() throws Exception {
+        var threads = new Threads(null);
+        var onLoopHere = Threads.class.getDeclaredMethod("onLoopHere", Runnable.class);
+        onLoopHere.setAccessible(true);
+        var runner = new CompletableFuture<String>();
+        Runnable task = () -> runner.complete(Thread.currentThread().getName());
+        try {
+            Thread.class
+                    .getMethod("startVirtualThread", Runnable.class)
+                    .invoke(null, new FutureTask<>(() -> onLoopHere.invoke(threads, task)));
+            assertEquals("quorate-protocol", runner.get(5, TimeUnit.SECONDS));
+        } finally {
+            threads.stop();
+            threads.awaitEnd();
+        }
     }
 
     @Test

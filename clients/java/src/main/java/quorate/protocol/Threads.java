@@ -65,10 +65,11 @@ public final class Threads {
     /**
      * Like {@link #onLoop}, but the caller runs an idle loop itself, which saves waking a thread. It must hold none of
      * the library's monitors. Clients that share threads do not do this: while one of them occupied the thread that
-     * reads the sockets, the timers of the others would see silence.
+     * reads the sockets, the timers of the others would see silence. Neither does a virtual thread: if it met a busy
+     * lock, the whole client would wait for a free carrier, and on Java 21 it would pin its own.
      */
     void onLoopHere(Runnable task) {
-        if (pools.isShared()) {
+        if (pools.isShared() || isVirtual(Thread.currentThread())) {
             onLoop(task);
         } else if (addAndClaim(task)) {
             drain();
@@ -168,6 +169,11 @@ public final class Threads {
         return System.nanoTime() / 1_000_000;
     }
 
+    /** Java 17 lacks {@code Thread.isVirtual}. */
+    private static boolean isVirtual(Thread thread) {
+        return thread.getClass().getName().equals("java.lang.VirtualThread");
+    }
+
     /** Returns whether the caller must see to it that the loop runs. */
     private boolean addAndClaim(Runnable task) {
         tasks.add(task);
@@ -194,12 +200,16 @@ public final class Threads {
 
     /** Gives the thread back after a few turns, so that a busy caller cannot starve the timers or the sockets. */
     private void drain() {
-        for (int turn = 0; turn < TURNS_MAX && !tasks.isEmpty(); turn++) {
-            runTurn();
-        }
-        isClaimed.set(false);
-        if (!tasks.isEmpty() && claim()) {
-            wake();
+        try {
+            for (int turn = 0; turn < TURNS_MAX && !tasks.isEmpty(); turn++) {
+                runTurn();
+            }
+        } finally {
+            // The report of a failed task can fail too, in the program's logger or at the end of the caller's stack.
+            isClaimed.set(false);
+            if (!tasks.isEmpty() && claim()) {
+                wake();
+            }
         }
     }
 
