@@ -17,13 +17,18 @@ pub struct Pings {
     answered_at: u64,
     watched_from: Option<u64>,
     is_asked: bool,
+    /// A watch has ended since the last heartbeat.
+    has_just_ended: bool,
 }
 
 impl Pings {
-    /// Begins, continues or ends the watch. While it lasts, each call makes a ping due.
+    /// Begins, continues or ends the watch; to be called with each change and each heartbeat. While it lasts, each call makes
+    /// a ping due. A watch that follows another needs none before the next heartbeat, and the limit on a client's control
+    /// frames would otherwise apply to its locks.
     pub fn watch(&mut self, is_watched: bool) {
+        self.is_asked = is_watched && !self.has_just_ended;
+        self.has_just_ended = self.is_watched() && !is_watched;
         self.watched_from = is_watched.then(|| self.watched_from.unwrap_or(self.sent));
-        self.is_asked = is_watched;
     }
 
     /// Whether pings are mixed into the data.
@@ -64,6 +69,20 @@ impl Pings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_locks_between_two_heartbeats_cause_one_ping() {
+        let mut pings = Pings::default();
+        let mut is_pinged = |is_watched| {
+            pings.watch(is_watched);
+            pings.due().is_some()
+        };
+        let changes = [true, false].repeat(500);
+        assert_eq!(changes.into_iter().filter(|it| is_pinged(*it)).count(), 1);
+        // A heartbeat comes without a lock, and later one comes with a lock.
+        let calls = [false, true, false, true, true];
+        assert_eq!(calls.map(is_pinged), [false, true, false, false, true]);
+    }
 
     #[test]
     fn silence_counts_once_the_data_from_before_the_watch_is_read() {
