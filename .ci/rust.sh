@@ -2,7 +2,15 @@
 # The Rust toolchain of the checks, and helpers for the stages that run Rust tests.
 export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0
 # A CI job has a fresh clone, so the compiled dependencies are kept outside it, for the next job on the same machine.
-if [[ -n ${CI:-} ]]; then export CARGO_BUILD_BUILD_DIR=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/build; fi
+if [[ -n ${CI:-} ]]; then
+    export CARGO_BUILD_BUILD_DIR=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/build
+    # Cargo compares only the times of sources, so it would take the build of another checkout for current.
+    if ! grep -sqxF "$PWD" "$CARGO_BUILD_BUILD_DIR/checkout"; then
+        find . -name target -prune -o -name '*.rs' -exec touch -c {} +
+        mkdir -p "$CARGO_BUILD_BUILD_DIR"
+        echo "$PWD" >"$CARGO_BUILD_BUILD_DIR/checkout"
+    fi
+fi
 # These crates are not members of the workspace.
 export separate_crates="benches/mqtt benches/peers tests/mqtt/clients/rumqttc"
 # .ci/run has these modules of tests/processes, and .ci/long has all others.
