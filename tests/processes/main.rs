@@ -16,6 +16,7 @@
 )]
 
 mod disasters;
+mod fanout;
 mod faults;
 mod flights;
 mod harness;

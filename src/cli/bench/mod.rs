@@ -47,7 +47,8 @@ the values that are specific to the scenario.
 
 Examples:
   quorate bench publish --window 1024
-  quorate bench fanout --subscribers 1000 --rate 1000 --json"
+  quorate bench fanout --subscribers 1000 --rate 1000 --json
+  quorate bench fanout --standard --seconds 60"
 )]
 pub struct Arguments {
     #[command(subcommand)]
@@ -62,7 +63,7 @@ enum Scenario {
     Requests(requests::Arguments),
     /// Measure how fast the jobs of a work queue are published, and taken and acknowledged.
     Queue(queue::Arguments),
-    /// Measure the delivery of one topic to many subscribers.
+    /// Measure the delivery of one topic, or of a tree of topics, to many subscribers.
     Fanout(fanout::Arguments),
     /// Measure the memory per topic, and the time to send all values to a new subscriber.
     Topics(topics::Arguments),

@@ -171,6 +171,10 @@ pub(super) mod column {
         row.latency.map_or_else(|| "–".to_owned(), |latency| latency.cell())
     }
 
+    pub(in crate::bench) fn latency_max(row: &Row) -> String {
+        cell(row.latency.map(|latency| latency.max), 1)
+    }
+
     pub(in crate::bench) fn server_cpu(row: &Row) -> String {
         cell(row.cost.server_cpu_s_per_million, 2)
     }

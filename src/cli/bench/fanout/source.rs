@@ -7,24 +7,27 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tokio::time::Instant;
 
-use crate::bench::workload::Payload;
-use crate::feed::pace::Pace;
+use crate::bench::workload::{Draws, Payload};
 use quorate_client::{Acknowledgement, Acknowledgements, Client, Publisher, Target};
 use quorate_runtime::clock::Clock;
 
-use super::{Deliveries, OUTSTANDING_MAX, VALUE_BYTES};
+use super::deliveries::Deliveries;
+use super::{Arguments, OUTSTANDING_MAX, STALL_TIMEOUT, VALUE_BYTES};
 
 /// Values that are published in one go, without a rate.
 const BURST: u64 = 16;
 /// Updates that may be unacknowledged.
 const WINDOW: u32 = 1_024;
-/// The run fails after this time without a delivery.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after its end a phase may still send the updates that were planned for it.
+const OVERTIME_MAX: Duration = Duration::from_secs(1);
 
 /// The publisher.
 pub(super) struct Source<'a> {
     pub(super) clock: Clock,
-    target: &'a Target,
+    targets: &'a [Target],
+    draws: Draws,
+    /// The default shape keeps its uniform value, so that its figures stay comparable between releases.
+    scrambles: bool,
     rate: Option<u32>,
     deliveries: Arc<Deliveries>,
     publisher: Publisher,
@@ -34,49 +37,59 @@ pub(super) struct Source<'a> {
     pub(super) published: u64,
     /// The mark of the newest value.
     pub(super) newest: u64,
+    /// The longest time from the planned to the actual call, in the latest phase.
+    pub(super) delay_max: Duration,
 }
 
 impl<'a> Source<'a> {
     pub(super) fn new(
         client: &Client,
-        target: &'a Target,
-        rate: Option<u32>,
+        targets: &'a [Target],
+        arguments: &Arguments,
         deliveries: Arc<Deliveries>,
     ) -> Self {
         let (publisher, answers) = client.publisher(WINDOW as usize);
         Self {
             clock: deliveries.clock,
-            target,
-            rate,
+            targets,
+            draws: Draws::new(),
+            scrambles: (arguments.topics, arguments.value_bytes) != (1, VALUE_BYTES),
+            rate: arguments.rate,
             deliveries,
             publisher,
             answers,
             taken: Vec::new(),
-            payload: Payload::new(VALUE_BYTES),
+            payload: Payload::new(arguments.value_bytes as usize),
             published: 0,
             newest: 0,
+            delay_max: Duration::ZERO,
         }
     }
 
     pub(super) async fn publish_for(&mut self, time: Duration) -> anyhow::Result<()> {
-        let end = self.clock.now() + time;
         match self.rate {
-            Some(rate) => self.publish_at(rate, end).await,
-            None => self.publish_until(end).await,
+            Some(rate) => self.publish_at(rate, time).await,
+            None => self.publish_until(self.clock.now() + time).await,
         }
     }
 
-    /// Publishes at a fixed rate, independent of deliveries.
-    async fn publish_at(&mut self, rate: u32, end: Instant) -> anyhow::Result<()> {
-        let mut pace = Pace::new(rate, self.clock.now());
-        loop {
-            let due = pace.take(self.clock.now());
-            tokio::time::sleep_until(due.min(end)).await;
-            if self.clock.now() >= end {
-                return Ok(());
+    /// Publishes at a fixed rate. Each update is marked with its planned time, so a stall counts for all updates that it delays.
+    async fn publish_at(&mut self, rate: u32, time: Duration) -> anyhow::Result<()> {
+        let start = self.clock.now();
+        self.delay_max = Duration::ZERO;
+        let plan = (0..).map(|number| Duration::from_secs(number) / rate);
+        for due in plan.take_while(|offset| *offset < time).map(|offset| start + offset) {
+            if self.clock.now() < due {
+                tokio::time::sleep_until(due).await;
             }
-            self.publish().await?;
+            self.publish(self.deliveries.mark_at(due)).await?;
+            self.delay_max = self.delay_max.max(self.clock.since(due));
+            if self.clock.since(start) > time + OVERTIME_MAX {
+                break;
+            }
         }
+        tokio::time::sleep_until(start + time).await;
+        Ok(())
     }
 
     /// Publishes as fast as the subscribers receive.
@@ -84,7 +97,7 @@ impl<'a> Source<'a> {
         while self.clock.now() < end {
             if self.published < self.deliveries.average() + OUTSTANDING_MAX {
                 for _ in 0..BURST {
-                    self.publish().await?;
+                    self.publish(self.deliveries.now()).await?;
                 }
             } else {
                 self.wait_for_progress(end).await?;
@@ -101,16 +114,19 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    async fn publish(&mut self) -> anyhow::Result<()> {
-        // The latency starts with the call, and includes waiting for space in the queue.
-        let mark = self.deliveries.now();
+    async fn publish(&mut self, mark: u64) -> anyhow::Result<()> {
         while self.publisher.is_full() {
             self.answers.next_into(&mut self.taken).await;
             self.check_answers()?;
         }
         self.answers.take_into(&mut self.taken);
         self.check_answers()?;
-        self.publisher.send(self.target, self.payload.marked(mark), 0).await?;
+        let target = self.targets.get(self.draws.below(self.targets.len()));
+        let target = target.context("there are no topics")?;
+        if self.scrambles {
+            self.payload.scramble(&mut self.draws);
+        }
+        self.publisher.send(target, self.payload.marked(mark), 0).await?;
         self.published += 1;
         self.newest = mark;
         Ok(())

@@ -52,6 +52,7 @@ impl Testbed {
         dir: &Path,
         nodes: u16,
         connections: Option<u32>,
+        has_web_tls: bool,
         poll: Option<Duration>,
     ) -> anyhow::Result<Self> {
         if let Some(profile) = profile {
@@ -63,11 +64,15 @@ impl Testbed {
         if let Some(time) = poll {
             cluster.poll_for(time);
         }
-        if let Some(connections) = connections {
-            for file in cluster.nodes().iter().map(NodePlace::configuration) {
-                let settings = std::fs::read_to_string(&file)?;
-                std::fs::write(file, format!("{settings}[limits]\nconnections = {connections}\n"))?;
+        for file in cluster.nodes().iter().map(NodePlace::configuration) {
+            let mut settings = std::fs::read_to_string(&file)?;
+            if has_web_tls {
+                settings = settings.replace("plain = true", "plain = false");
             }
+            if let Some(connections) = connections {
+                settings += &format!("[limits]\nconnections = {connections}\n");
+            }
+            std::fs::write(file, settings)?;
         }
         let profile = ProfileArguments::of(cluster.profile());
         let mut testbed = Self { profile, cluster: Some(cluster), dir: Some(dir.to_owned()), poll };
@@ -188,7 +193,7 @@ impl Testbed {
         self.cluster.as_ref().map_or(&[], LocalCluster::nodes)
     }
 
-    /// Where the nodes of a scratch cluster serve browsers, without TLS.
+    /// Where the nodes of a scratch cluster serve browsers.
     pub(super) fn web_addresses(&self) -> Vec<SocketAddr> {
         let nodes = self.cluster.iter().flat_map(LocalCluster::nodes);
         nodes.map(|node| node.web).collect()

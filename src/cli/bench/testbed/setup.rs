@@ -57,6 +57,7 @@ pub(in crate::bench) struct Setup<'a> {
     profile: Option<&'a Path>,
     /// `limits.connections` of a scratch cluster's nodes, in place of the default.
     connections: Option<u32>,
+    has_web_tls: bool,
     threads: Threads,
 }
 
@@ -75,6 +76,7 @@ impl TestbedArguments {
             nodes,
             profile: None,
             connections: None,
+            has_web_tls: false,
             threads: Threads::Two,
         }
     }
@@ -96,6 +98,11 @@ impl<'a> Setup<'a> {
         Self { connections: Some(count), ..self }
     }
 
+    /// The same with or without TLS on the web ports.
+    pub(in crate::bench) fn with_web_tls(self, has_web_tls: bool) -> Self {
+        Self { has_web_tls, ..self }
+    }
+
     /// The same with the clients on one thread, which is faster for a few sessions.
     pub(in crate::bench) fn on_one_thread(self) -> Self {
         Self { threads: Threads::One, ..self }
@@ -109,13 +116,15 @@ impl<'a> Setup<'a> {
         self,
         scenario: impl AsyncFnOnce(&mut Testbed, &mut Report) -> anyhow::Result<()>,
     ) -> anyhow::Result<ExitCode> {
-        let Self { name, columns, arguments, nodes, profile, connections, threads } = self;
+        let Self { name, columns, arguments, nodes, profile, connections, has_web_tls, threads } =
+            self;
         if cfg!(debug_assertions) {
             output::note("this is a debug build, so its measurements are not representative");
         }
         scratch::run("bench", arguments.dir.as_deref(), threads, |dir| async move {
             let mut testbed =
-                Testbed::start(profile, &dir, nodes, connections, arguments.poll).await?;
+                Testbed::start(profile, &dir, nodes, connections, has_web_tls, arguments.poll)
+                    .await?;
             let mut report = Report::new(name, columns, arguments.json);
             scenario(&mut testbed, &mut report).await?;
             report.finish();

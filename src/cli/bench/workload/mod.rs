@@ -63,6 +63,13 @@ impl Payload {
         Self { bytes: vec![b'v'; length] }
     }
 
+    /// Replaces all bytes, so that a delta from an earlier value saves nothing.
+    pub(super) fn scramble(&mut self, draws: &mut Draws) {
+        for part in self.bytes.chunks_mut(8) {
+            part.iter_mut().zip(draws.next().to_le_bytes()).for_each(|(byte, new)| *byte = new);
+        }
+    }
+
     /// The value with this mark at its beginning; a short value holds only the end of the mark.
     pub(super) fn marked(&mut self, mark: u64) -> Value<'_> {
         let mark = mark.to_be_bytes();
@@ -176,6 +183,15 @@ mod tests {
         assert_eq!(short.marked(0x0102_0304), Value::Binary(&[3, 4]));
         assert_eq!(mark_of(&[3, 4]), None);
         assert_eq!(Payload::new(0).marked(1), Value::Binary(&[]));
+    }
+
+    #[test]
+    fn scrambled_values_have_little_in_common() {
+        let (mut payload, mut draws) = (Payload::new(203), Draws::new());
+        payload.scramble(&mut draws);
+        let before = payload.bytes.clone();
+        payload.scramble(&mut draws);
+        assert!(before.iter().zip(&payload.bytes).filter(|(old, new)| old == new).count() < 8);
     }
 
     #[test]

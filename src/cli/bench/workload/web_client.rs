@@ -2,6 +2,7 @@
 //!
 //! It looks for a few fields in the lines of the JSON protocol and reads nothing else.
 
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -35,6 +36,9 @@ const PING: u8 = 9;
 const PONG: u8 = 10;
 /// What every event begins with.
 const EVENT: &str = r#"{"p":""#;
+/// What an initial value begins with, and the line after the last one.
+const ITEM: &str = r#"{"item":"#;
+const BULK_END: &str = r#"{"bulk_end":"#;
 /// Parts of lines by which a node refuses something.
 const REFUSALS: [&str; 3] = [r#""refused":"#, r#""throttled":"#, r#""close":"#];
 
@@ -63,6 +67,11 @@ impl WebPool {
     /// The same with sessions that request this heartbeat interval.
     pub(in crate::bench) fn with_heartbeat(self, interval: Duration) -> Self {
         Self { beat_ms: quorate_runtime::clock::milliseconds(interval), ..self }
+    }
+
+    /// The same with sessions on these web ports only.
+    pub(in crate::bench) fn at(self, addresses: Vec<SocketAddr>) -> Self {
+        Self { addresses, ..self }
     }
 
     /// Opens the session with this number, and selects topics. It ends with its connection.
@@ -105,6 +114,11 @@ pub(in crate::bench) fn source_of(number: u32) -> Ipv4Addr {
 /// One session.
 pub(in crate::bench) struct WebSession {
     stream: TcpStream,
+    buffers: Buffers,
+}
+
+/// The state of a session apart from its socket.
+struct Buffers {
     /// What has come and is not handled; the memory is used again for everything that comes.
     received: Vec<u8>,
     /// What is sent before more is read.
@@ -113,6 +127,7 @@ pub(in crate::bench) struct WebSession {
     /// When the node was last sent a position, and what has come since.
     seen_at: Instant,
     unseen_bytes: usize,
+    has_initial_values: bool,
 }
 
 impl WebSession {
@@ -128,29 +143,31 @@ impl WebSession {
              sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\
              sec-websocket-protocol: quorate.json.1\r\n\r\n"
         );
-        let (received, sending, clock) = (Vec::new(), request.into_bytes(), Clock::system());
-        let seen_at = clock.now();
-        let mut session = Self { stream, received, sending, clock, seen_at, unseen_bytes: 0 };
-        while !session.received.windows(4).any(|end| end == b"\r\n\r\n") {
+        let mut session = Self { stream, buffers: Buffers::new(request.into_bytes()) };
+        while !session.buffers.received.windows(4).any(|end| end == b"\r\n\r\n") {
             session.exchange().await?;
         }
+        let answer = &mut session.buffers.received;
         ensure!(
-            session.received.starts_with(b"HTTP/1.1 101 "),
+            answer.starts_with(b"HTTP/1.1 101 "),
             "the node answered {}",
-            String::from_utf8_lossy(&session.received)
+            String::from_utf8_lossy(answer)
         );
         // It sends nothing further before the hello.
-        session.received.clear();
+        answer.clear();
         Ok(session)
     }
 
     /// Sends a line and waits for its answer, which has one of these beginnings.
     async fn ask(&mut self, line: &Value, answers: &[&str]) -> anyhow::Result<()> {
-        put_frame(&mut self.sending, TEXT, line.to_string().as_bytes());
+        put_frame(&mut self.buffers.sending, TEXT, line.to_string().as_bytes());
         let mut lines = String::new();
         while !answers.iter().any(|answer| lines.contains(answer)) {
             self.exchange().await?;
-            let taken = self.take_messages(|text| lines.push_str(text));
+            let taken = self.buffers.take_messages(|text| {
+                lines.push_str(std::str::from_utf8(text)?);
+                Ok(())
+            });
             // Before the end of the connection, which follows a refusal.
             let is_refused = REFUSALS.iter().any(|refusal| lines.contains(refusal));
             ensure!(!is_refused, "the node answered {lines}");
@@ -165,29 +182,107 @@ impl WebSession {
     /// When the connection has ended.
     pub(in crate::bench) async fn receive(&mut self, marks: &mut Vec<u64>) -> anyhow::Result<()> {
         self.exchange().await?;
-        self.take_messages(|text| marks.extend(marks_in(text)))
+        self.buffers.take_messages(|text| {
+            marks.extend(marks_in(std::str::from_utf8(text)?));
+            Ok(())
+        })
+    }
+
+    /// Discards the initial values of a selection that has at least one topic.
+    ///
+    /// # Errors
+    /// When the connection has ended.
+    pub(in crate::bench) async fn skip_initial_values(&mut self) -> anyhow::Result<()> {
+        while !self.buffers.has_initial_values {
+            self.exchange().await?;
+            self.buffers.take_messages(|_| Ok(()))?;
+        }
+        Ok(())
+    }
+
+    /// Takes the socket from the runtime, so that arriving bytes wake no thread.
+    ///
+    /// # Errors
+    /// When the runtime does not release the socket.
+    pub(in crate::bench) fn into_sink(self) -> anyhow::Result<Sink> {
+        Ok(Sink { stream: self.stream.into_std()?, buffers: self.buffers, events: 0, newest: 0 })
     }
 
     /// Sends what is to be sent, and waits for further bytes.
     async fn exchange(&mut self) -> anyhow::Result<()> {
-        if !self.sending.is_empty() {
-            self.stream.write_all(&self.sending).await?;
-            self.sending.clear();
+        let Buffers { received, sending, .. } = &mut self.buffers;
+        if !sending.is_empty() {
+            self.stream.write_all(sending).await?;
+            sending.clear();
         }
-        self.received.reserve(READ_BYTES);
-        let count = self.stream.read_buf(&mut self.received).await?;
+        received.reserve(READ_BYTES);
+        let count = self.stream.read_buf(received).await?;
         ensure!(count > 0, "the node has closed the connection");
         Ok(())
     }
+}
+
+/// A session that counts its events and discards them. It decodes only the first and the last line of a message.
+pub(in crate::bench) struct Sink {
+    stream: std::net::TcpStream,
+    buffers: Buffers,
+    pub(in crate::bench) events: u64,
+    /// The mark of the newest value.
+    pub(in crate::bench) newest: u64,
+}
+
+impl Sink {
+    /// Reads what has arrived without waiting, and returns the oldest mark in it.
+    ///
+    /// # Errors
+    /// When the connection has ended, or the node has reset the session.
+    pub(in crate::bench) fn drain(&mut self, scratch: &mut [u8]) -> anyhow::Result<Option<u64>> {
+        let count = match self.stream.read(scratch) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+            count => count?,
+        };
+        ensure!(count > 0, "the node has closed the connection");
+        self.buffers.received.extend_from_slice(scratch.get(..count).unwrap_or_default());
+        let mut oldest = None;
+        self.buffers.take_messages(|text| {
+            ensure!(!text.starts_with(ITEM.as_bytes()), "the node has reset the session");
+            if text.starts_with(EVENT.as_bytes()) {
+                self.events += count_lines(text);
+                let mark = |line| marks_in(std::str::from_utf8(line).ok()?).next();
+                let mut lines = text.split(|byte| *byte == b'\n');
+                oldest = oldest.or_else(|| lines.find_map(mark));
+                let mut lines = text.rsplit(|byte| *byte == b'\n');
+                self.newest = lines.find_map(mark).unwrap_or(self.newest);
+            }
+            Ok(())
+        })?;
+        // A sink sends so little that its socket is full only if the node has stopped reading.
+        self.stream.write_all(&self.buffers.sending)?;
+        self.buffers.sending.clear();
+        Ok(oldest)
+    }
+}
+
+impl Buffers {
+    fn new(sending: Vec<u8>) -> Self {
+        let (received, clock) = (Vec::new(), Clock::system());
+        let seen_at = clock.now();
+        Self { received, sending, clock, seen_at, unseen_bytes: 0, has_initial_values: false }
+    }
 
     /// Passes on the messages that are complete, and prepares what the node expects after them.
-    fn take_messages(&mut self, mut take: impl FnMut(&str)) -> anyhow::Result<()> {
-        let (mut rest, mut newest) = (self.received.as_slice(), "");
+    fn take_messages(
+        &mut self,
+        mut take: impl FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let (mut rest, mut newest) = (self.received.as_slice(), [].as_slice());
         while let Some((opcode, payload, after)) = frame_in(rest) {
             match opcode {
                 TEXT => {
-                    newest = std::str::from_utf8(payload)?;
-                    take(newest);
+                    newest = payload;
+                    self.has_initial_values = self.has_initial_values
+                        || last_line(payload).starts_with(BULK_END.as_bytes());
+                    take(payload)?;
                 }
                 PING => put_frame(&mut self.sending, PONG, payload),
                 _ => bail!("the node closes the connection"),
@@ -219,9 +314,20 @@ fn marks_in(text: &str) -> impl Iterator<Item = u64> {
     })
 }
 
+/// Counts in sums of one byte, which the compiler vectorises.
+fn count_lines(text: &[u8]) -> u64 {
+    let feeds = |part: &[u8]| part.iter().map(|byte| u8::from(*byte == b'\n')).sum::<u8>();
+    text.chunks(224).map(|part| u64::from(feeds(part))).sum()
+}
+
+fn last_line(text: &[u8]) -> &[u8] {
+    text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default()
+}
+
 /// The position of a message's last line, if that is an event.
-fn last_position(text: &str) -> Option<&str> {
-    let (position, _) = text.lines().next_back()?.strip_prefix(EVENT)?.split_once('"')?;
+fn last_position(text: &[u8]) -> Option<&str> {
+    let line = std::str::from_utf8(last_line(text)).ok()?;
+    let (position, _) = line.strip_prefix(EVENT)?.split_once('"')?;
     Some(position)
 }
 
@@ -319,8 +425,31 @@ mod tests {
         ];
         let text = lines.join("\n") + "\n";
         assert_eq!(marks_in(&text).collect::<Vec<_>>(), [2, u64::MAX]);
-        assert_eq!(last_position(&text), Some("79.0"));
-        assert_eq!(last_position("{\"beat\":\"79.65535\"}\n"), None);
-        assert_eq!(last_position(""), None);
+        assert_eq!(last_position(text.as_bytes()), Some("79.0"));
+        assert_eq!(count_lines(text.as_bytes()), 4);
+        assert_eq!(last_position(b"{\"beat\":\"79.65535\"}\n"), None);
+        assert_eq!(last_position(b""), None);
+    }
+
+    #[test]
+    fn a_sink_counts_events_and_notices_a_reset_and_the_end() {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        // The socket blocks, so that the test does not have to poll.
+        let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut node, _) = listener.accept().unwrap();
+        let mut sink = Sink { stream, buffers: Buffers::new(Vec::new()), events: 0, newest: 0 };
+        let mut deliver = |text: String| {
+            node.write_all(&[&[0x80 | TEXT, text.len() as u8], text.as_bytes()].concat()).unwrap();
+            sink.drain(&mut [0; 256]).map_err(|error| error.to_string())
+        };
+        let event = |mark: u8| {
+            format!("{EVENT}1.0\",\"v\":\"{}\"}}\n", BASE64.encode([0, 0, 0, 0, 0, 0, 0, mark, 0]))
+        };
+        assert_eq!(deliver([5, 6, 7].map(event).concat()), Ok(Some(5)));
+        assert_eq!(deliver("{\"beat\":\"1.0\"}\n".to_owned()), Ok(None));
+        assert!(deliver(format!("{ITEM}{{}}}}\n")).unwrap_err().contains("reset"));
+        assert_eq!((sink.events, sink.newest), (3, 7));
+        node.shutdown(std::net::Shutdown::Write).unwrap();
+        assert!(sink.drain(&mut [0; 256]).unwrap_err().to_string().contains("closed"));
     }
 }
