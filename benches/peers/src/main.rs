@@ -189,7 +189,7 @@ impl Programs<'_> {
     fn run(&self, who: Who, load: Load, report: &mut Report) -> anyhow::Result<Vec<Figures>> {
         // The client of NATS has as many threads as the client of `quorate bench`.
         let mut builder = match load {
-            Load::Fanout { .. } => Builder::new_multi_thread(),
+            Load::Fanout { .. } | Load::Tree => Builder::new_multi_thread(),
             Load::Publish { .. } | Load::Requests { .. } | Load::Queue(_) => {
                 Builder::new_current_thread()
             }

@@ -27,6 +27,8 @@ pub(crate) struct Quorate {
     pub(crate) can_poll: bool,
     /// Whether it has `bench queue`.
     pub(crate) has_queues: bool,
+    /// Whether `bench fanout` has `--standard`.
+    pub(crate) has_tree: bool,
 }
 
 impl Quorate {
@@ -43,12 +45,19 @@ impl Quorate {
         let can_poll = String::from_utf8_lossy(&help.stdout).contains("--poll");
         let help = std::process::Command::new(program).args(["bench", "queue", "--help"]).output();
         let has_queues = help.is_ok_and(|help| help.status.success());
-        Ok(Self { program: program.to_owned(), can_poll, has_queues })
+        let help = std::process::Command::new(program).args(["bench", "fanout", "--help"]).output();
+        let has_tree =
+            help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--standard"));
+        Ok(Self { program: program.to_owned(), can_poll, has_queues, has_tree })
     }
 
     /// Whether this program has the benchmark for a load.
     pub(crate) fn can_run(&self, load: Load) -> bool {
-        self.has_queues || !matches!(load, Load::Queue(_))
+        match load {
+            Load::Queue(_) => self.has_queues,
+            Load::Tree => self.has_tree,
+            Load::Publish { .. } | Load::Fanout { .. } | Load::Requests { .. } => true,
+        }
     }
 
     /// The nearest load that this program can run.
@@ -62,7 +71,7 @@ impl Quorate {
                 window: window.min(EARLIER_WINDOW_MAX),
                 is_polling: false,
             },
-            Load::Requests { .. } | Load::Fanout { .. } | Load::Queue(_) => load,
+            Load::Requests { .. } | Load::Fanout { .. } | Load::Tree | Load::Queue(_) => load,
         }
     }
 
@@ -140,6 +149,7 @@ pub(crate) fn arguments(load: &Load) -> Vec<String> {
             }
             arguments.insert(0, "fanout".to_owned());
         }
+        Load::Tree => arguments.extend(["fanout", "--standard"].map(str::to_owned)),
         Load::Requests { is_remote, window, is_polling } => {
             set("window", window);
             set("value-bytes", REQUEST_BYTES);

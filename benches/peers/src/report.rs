@@ -112,9 +112,11 @@ impl Report {
             "machine: {} cores of {}, Linux {}, {}; client beside servers, loopback\n\
              NATS: {}; durable: JetStream key-value bucket, 3 replicas in files, sync_interval \
              always, plain TCP; fan-out: core, TLS, in memory; requests: core, 3 servers, TLS; \
+             tree: as durable, republished to core subscribers; \
              queue: work-queue stream and pull consumer, as durable, with confirmed acknowledgements\n\
              Quorate: {} ({} build); durable: flushed on a quorum of 3; fan-out: one durable node; \
-             requests: 3 nodes; queue: as durable; all QUIC with TLS\n\
+             requests: 3 nodes; tree, queue: as durable; all QUIC with TLS, but WebSocket without TLS \
+             for the 98 subscribers of the tree that discard their bytes\n\
              {} rounds of {} s after 1 s, in turn; {TOPICS} keys; medians; × is Quorate / the other in \
              the same round, median (least–greatest)\n",
             setting("cores"),

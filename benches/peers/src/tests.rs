@@ -37,7 +37,12 @@ fn each_program_is_first_in_turn() {
 #[test]
 fn a_program_gets_only_the_flags_that_it_has() {
     let line = |can_poll, name: &str| {
-        let program = Quorate { program: "quorate".into(), can_poll, has_queues: can_poll };
+        let program = Quorate {
+            program: "quorate".into(),
+            can_poll,
+            has_queues: can_poll,
+            has_tree: can_poll,
+        };
         let load = chosen(&[name.to_owned()]).unwrap()[0].load;
         arguments(&program.equivalent(load)).join(" ")
     };
@@ -45,14 +50,17 @@ fn a_program_gets_only_the_flags_that_it_has() {
     assert_eq!(line(false, "polling"), line(true, "same node$"));
     assert!(line(true, "in flight").starts_with("requests --window 64 "));
     assert!(line(false, "in flight").starts_with("requests --window 60 "));
+    assert_eq!(line(true, "tree"), "fanout --standard");
     assert!(line(true, "in order").ends_with("--paths 100 --nodes 3 --workers 4 --ordered"));
 }
 
 #[test]
-fn a_program_without_queues_skips_their_scenarios() {
-    let program = Quorate { program: "quorate".into(), can_poll: true, has_queues: false };
+fn a_program_without_queues_and_the_tree_skips_their_scenarios() {
+    let program =
+        Quorate { program: "quorate".into(), can_poll: true, has_queues: false, has_tree: false };
     for scenario in SCENARIOS {
-        assert_eq!(program.can_run(scenario.load), !scenario.name.starts_with("queue"));
+        let is_newer = ["queue", "tree"].iter().any(|start| scenario.name.starts_with(start));
+        assert_eq!(program.can_run(scenario.load), !is_newer);
     }
 }
 

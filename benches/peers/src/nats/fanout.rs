@@ -1,7 +1,7 @@
 //! Core publish and subscribe over TLS: one subject to many subscribers, each its own connection.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -26,14 +26,14 @@ const VALUE_BYTES: usize = 100;
 const OUTSTANDING_MAX: u64 = 256;
 /// Values that are published in one go, without a rate.
 const BURST: u64 = 16;
-/// Delay that is caught up at once; a longer one lowers the rate.
-const CATCH_UP_MAX: Duration = Duration::from_millis(20);
+/// How long after its end a phase may still send the updates that were planned for it.
+pub(super) const OVERTIME_MAX: Duration = Duration::from_secs(1);
 /// Histograms that the subscribers share; several, to reduce contention.
 const SHARDS: usize = 8;
 /// Subscribers that connect at a time.
 const CONNECTING_MAX: usize = 64;
 /// The run fails after this time without a delivery.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const SUBJECT: &str = "bench";
 
 /// Starts a server, measures, ends it.
@@ -65,30 +65,31 @@ pub(crate) async fn run(
     source.publish_for(WARM_UP, rate).await?;
     let pids = servers.pids();
     let before = Reading::take(&pids)?;
-    source.deliveries.is_measuring.store(true, Ordering::Relaxed);
+    source.deliveries.start();
     let started = Instant::now();
     source.publish_for(time, rate).await?;
-    source.deliveries.is_measuring.store(false, Ordering::Relaxed);
+    let delivered = source.deliveries.stop();
     let seconds = started.elapsed().as_secs_f64();
     let after = Reading::take(&pids)?;
-    let lost = source.deliveries.ended.load(Ordering::Relaxed);
-    ensure!(lost == 0, "the connections of {lost} subscribers have ended");
+    source.deliveries.finish(source.published).await?;
     audience.iter().for_each(JoinHandle::abort);
     servers.stop().await?;
     let latencies_us = source.deliveries.latencies_us();
     let (server_s, client_s) = (after.servers_s - before.servers_s, after.own_s - before.own_s);
-    let delivered = latencies_us.len();
     Figures::of(delivered, seconds, &latencies_us, server_s, client_s)
         .context("nothing was delivered")
 }
 
 /// What all subscribers have received, counted together.
-struct Deliveries {
-    /// Values carry the nanoseconds from here to the publishing call.
+pub(super) struct Deliveries {
+    /// Values carry the nanoseconds from here to the planned or actual publishing call.
     origin: Instant,
     subscribers: u64,
     total: AtomicU64,
-    is_measuring: AtomicBool,
+    /// The total when the measurement began.
+    total_before: AtomicU64,
+    /// Latencies count from this mark on, also if the value arrives after the measured time.
+    first_mark: AtomicU64,
     latencies_us: [Mutex<Histogram<u64>>; SHARDS],
     /// Notified after each step of deliveries.
     progress: Notify,
@@ -97,12 +98,13 @@ struct Deliveries {
 }
 
 impl Deliveries {
-    fn new(subscribers: u32) -> Self {
+    pub(super) fn new(subscribers: u32) -> Self {
         Self {
             origin: Instant::now(),
             subscribers: u64::from(subscribers),
             total: AtomicU64::new(0),
-            is_measuring: AtomicBool::new(false),
+            total_before: AtomicU64::new(0),
+            first_mark: AtomicU64::new(u64::MAX),
             latencies_us: std::array::from_fn(|_| Mutex::new(latencies())),
             progress: Notify::new(),
             step: (u64::from(subscribers) * OUTSTANDING_MAX / 8).max(1),
@@ -111,17 +113,47 @@ impl Deliveries {
     }
 
     fn now(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        self.mark_at(Instant::now())
+    }
+
+    pub(super) fn mark_at(&self, time: Instant) -> u64 {
+        u64::try_from(time.duration_since(self.origin).as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn start(&self) {
+        self.first_mark.store(self.now(), Ordering::Relaxed);
+        self.total_before.store(self.total.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// Returns the number of deliveries since the start.
+    pub(super) fn stop(&self) -> u64 {
+        self.total.load(Ordering::Relaxed) - self.total_before.load(Ordering::Relaxed)
+    }
+
+    /// Waits until all subscribers have received this many values.
+    pub(super) async fn finish(&self, published: u64) -> anyhow::Result<()> {
+        let started = Instant::now();
+        loop {
+            let lost = self.ended.load(Ordering::Relaxed);
+            ensure!(lost == 0, "the connections of {lost} subscribers have ended");
+            if self.average() >= published {
+                return Ok(());
+            }
+            ensure!(
+                started.elapsed() < STALL_TIMEOUT,
+                "values are missing after {STALL_TIMEOUT:?}"
+            );
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     /// Counts the marks that a subscriber received together.
     fn take(&self, subscriber: usize, marks: &[u64]) {
         let (now, count) = (self.now(), marks.len() as u64);
-        if self.is_measuring.load(Ordering::Relaxed)
-            && let Some(shard) = self.latencies_us.get(subscriber % SHARDS)
-        {
+        if let Some(shard) = self.latencies_us.get(subscriber % SHARDS) {
             let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
-            for mark in marks {
+            let first = self.first_mark.load(Ordering::Relaxed);
+            for mark in marks.iter().filter(|mark| **mark >= first) {
                 shard.saturating_record((now.saturating_sub(*mark) / 1_000).max(1));
             }
         }
@@ -136,7 +168,7 @@ impl Deliveries {
         self.total.load(Ordering::Relaxed) / self.subscribers
     }
 
-    fn latencies_us(&self) -> Histogram<u64> {
+    pub(super) fn latencies_us(&self) -> Histogram<u64> {
         let mut sum = latencies();
         for shard in &self.latencies_us {
             let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
@@ -146,7 +178,7 @@ impl Deliveries {
     }
 }
 
-async fn listen(number: usize, mut connection: Connection, deliveries: Arc<Deliveries>) {
+pub(super) async fn listen(number: usize, mut connection: Connection, deliveries: Arc<Deliveries>) {
     let mut marks = Vec::new();
     let ended: anyhow::Result<()> = async {
         loop {
@@ -165,6 +197,15 @@ async fn listen(number: usize, mut connection: Connection, deliveries: Arc<Deliv
     if ended.is_err() {
         deliveries.ended.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+/// The planned times of updates at a fixed rate. An update carries its planned time, so a stall counts for all updates that
+/// it delays.
+pub(super) fn plan(rate: u32, end: Instant) -> impl Iterator<Item = Instant> {
+    let start = Instant::now();
+    (0..)
+        .map(move |number| start + Duration::from_secs(number) / rate)
+        .take_while(move |due| *due < end)
 }
 
 /// The publisher. It reads nothing: the server sends its first ping only after minutes.
@@ -186,18 +227,15 @@ impl Source {
 
     /// Publishes at a fixed rate, whether or not subscribers keep up.
     async fn publish_at(&mut self, rate: u32, end: Instant) -> anyhow::Result<()> {
-        let interval = Duration::from_secs_f64(1.0 / f64::from(rate));
-        let mut due = Instant::now();
-        loop {
-            tokio::time::sleep_until(due.min(end)).await;
-            let now = Instant::now();
-            if now >= end {
-                return Ok(());
+        for due in plan(rate, end).take_while(|_| Instant::now() <= end + OVERTIME_MAX) {
+            if Instant::now() < due {
+                tokio::time::sleep_until(due).await;
             }
-            self.publish();
+            self.publish(self.deliveries.mark_at(due));
             self.publisher.flush().await?;
-            due = due.max(now.checked_sub(CATCH_UP_MAX).unwrap_or(now)) + interval;
         }
+        tokio::time::sleep_until(end).await;
+        Ok(())
     }
 
     /// Publishes as fast as the subscribers receive.
@@ -205,7 +243,7 @@ impl Source {
         while Instant::now() < end {
             if self.published < self.deliveries.average() + OUTSTANDING_MAX {
                 for _ in 0..BURST {
-                    self.publish();
+                    self.publish(self.deliveries.now());
                 }
                 self.publisher.flush().await?;
                 continue;
@@ -218,10 +256,9 @@ impl Source {
         Ok(())
     }
 
-    fn publish(&mut self) {
-        let mark = self.deliveries.now().to_be_bytes();
+    fn publish(&mut self, mark: u64) {
         if let Some(start) = self.payload.first_chunk_mut() {
-            *start = mark;
+            *start = mark.to_be_bytes();
         }
         let subject = format_args!("{SUBJECT}");
         put_publish(self.publisher.outgoing(), subject, None, &self.payload);

@@ -10,6 +10,7 @@ pub(crate) mod queue;
 mod requests;
 pub(crate) mod server;
 mod stream;
+mod tree;
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(crate) fn equivalent(load: Load) -> Load {
         Load::Requests { is_remote, window, .. } => {
             Load::Requests { is_remote, window, is_polling: false }
         }
-        Load::Publish { .. } | Load::Fanout { .. } | Load::Queue(_) => load,
+        Load::Publish { .. } | Load::Fanout { .. } | Load::Tree | Load::Queue(_) => load,
     }
 }
 
@@ -50,6 +51,7 @@ pub(crate) async fn run(
         Load::Fanout { subscribers, rate } => {
             fanout::run(program, dir, subscribers, rate, time).await
         }
+        Load::Tree => tree::run(program, dir, time).await,
         Load::Requests { is_remote, window, .. } => {
             requests::run(program, dir, is_remote, window as usize, time).await
         }

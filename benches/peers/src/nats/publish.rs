@@ -1,12 +1,14 @@
 //! Durable updates of a JetStream key-value bucket: three replicas in files, each answered after its
 //! flush, from one connection to the leader's node.
 
+use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use hdrhistogram::Histogram;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::figures::{Figures, latencies};
@@ -23,7 +25,7 @@ use super::stream;
 /// Unanswered updates while the keys get their first values.
 const FILL_WINDOW: u32 = 1_024;
 /// Subject for the answers to updates, followed by the update's place in the window.
-const ANSWERS: &str = "_INBOX.u";
+pub(super) const ANSWERS: &str = "_INBOX.u";
 
 /// Starts a cluster, measures, ends it.
 ///
@@ -37,13 +39,11 @@ pub(crate) async fn run(
     is_batched: bool,
     time: Duration,
 ) -> anyhow::Result<Figures> {
+    let option = is_batched.then_some(("allow_batched", Value::Bool(true)));
     let (servers, leader) =
-        stream::start(program, dir, async |setup| make_bucket(setup, is_batched).await).await?;
-    let mut connection = Connection::open(servers.address(leader)?, None).await?;
-    connection.subscribe(&format!("{ANSWERS}.>")).await?;
-    let mut filling = ClosedLoop::new(connection, FILL_WINDOW, value_bytes, Keys::Each(0));
-    filling.publish_until(None).await?;
-    let mut updates = ClosedLoop::new(filling.connection, window, value_bytes, Keys::Drawn);
+        stream::start(program, dir, async |setup| make_bucket(setup, option.clone()).await).await?;
+    let connection = fill(servers.address(leader)?, 0..TOPICS, value_bytes).await?;
+    let mut updates = ClosedLoop::new(connection, window, value_bytes, Keys::Drawn);
     updates.batch = is_batched.then(Batch::default);
     updates.publish_until(Some(WARM_UP)).await?;
     let pids = servers.pids();
@@ -59,8 +59,24 @@ pub(crate) async fn run(
     figures.context("nothing was acknowledged")
 }
 
-/// Makes the bucket as `nats kv add` does, and gives the number of its leader's node.
-async fn make_bucket(connection: &mut Connection, is_batched: bool) -> anyhow::Result<usize> {
+/// Gives each key a value, and returns the connection, which has subscribed to [`ANSWERS`].
+pub(super) async fn fill(
+    address: SocketAddr,
+    keys: Range<u32>,
+    value_bytes: usize,
+) -> anyhow::Result<Connection> {
+    let mut connection = Connection::open(address, None).await?;
+    connection.subscribe(&format!("{ANSWERS}.>")).await?;
+    let mut filling = ClosedLoop::new(connection, FILL_WINDOW, value_bytes, Keys::Each(keys));
+    filling.publish_until(None).await?;
+    Ok(filling.connection)
+}
+
+/// Makes the bucket as `nats kv add` does, with one further option, and gives the number of its leader's node.
+pub(super) async fn make_bucket(
+    connection: &mut Connection,
+    option: Option<(&str, Value)>,
+) -> anyhow::Result<usize> {
     let mut bucket = json!({
         "name": "KV_bench",
         "subjects": ["$KV.bench.>"],
@@ -79,16 +95,16 @@ async fn make_bucket(connection: &mut Connection, is_batched: bool) -> anyhow::R
         "deny_delete": true,
         "allow_direct": true,
     });
-    if is_batched {
-        bucket["allow_batched"] = true.into();
+    if let Some((name, value)) = option {
+        bucket[name] = value;
     }
     stream::create(connection, "STREAM", "KV_bench", &bucket).await
 }
 
 /// How the next key is chosen.
 enum Keys {
-    /// Each key once, in order; this one is next.
-    Each(u32),
+    /// Each key once, in order; these are left.
+    Each(Range<u32>),
     /// Drawn uniformly, the same in every run.
     Drawn,
 }
@@ -115,7 +131,7 @@ impl ClosedLoop {
             idle: (0..window as usize).collect(),
             batch: None,
             keys,
-            draws: Draws(0x9E37_79B9_7F4A_7C15),
+            draws: Draws::new(),
             payload: vec![b'v'; value_bytes],
             latencies_us: latencies(),
         }
@@ -163,11 +179,10 @@ impl ClosedLoop {
     /// Sends the next update from a place of the window; false if no key is left.
     fn send(&mut self, place: usize) -> bool {
         let key = match &mut self.keys {
-            Keys::Each(next) if *next >= TOPICS => return false,
-            Keys::Each(next) => {
-                *next += 1;
-                *next - 1
-            }
+            Keys::Each(left) => match left.next() {
+                Some(key) => key,
+                None => return false,
+            },
             Keys::Drawn => self.draws.below(TOPICS),
         };
         let mark = self.draws.next().to_be_bytes();
@@ -204,17 +219,21 @@ pub(super) fn is_acknowledgement(payload: &[u8]) -> bool {
 }
 
 /// Numbers that look random and are the same in every run (xorshift).
-struct Draws(u64);
+pub(super) struct Draws(u64);
 
 impl Draws {
-    fn next(&mut self) -> u64 {
+    pub(super) fn new() -> Self {
+        Self(0x9E37_79B9_7F4A_7C15)
+    }
+
+    pub(super) fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
         self.0
     }
 
-    fn below(&mut self, bound: u32) -> u32 {
+    pub(super) fn below(&mut self, bound: u32) -> u32 {
         let wide = u128::from(self.next()) * u128::from(bound);
         // Below the bound, which was 32 bits wide.
         (wide >> 64) as u32

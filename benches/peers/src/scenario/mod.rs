@@ -21,6 +21,8 @@ pub(crate) enum Load {
     Publish { window: u32, value_bytes: u32, is_batched: bool },
     /// One topic of one server to many subscribers over TLS; without a rate as fast as possible.
     Fanout { subscribers: u32, rate: Option<u32> },
+    /// The standard shape of `quorate bench fanout`: many keys on three nodes, with the writer and the subscribers on followers.
+    Tree,
     /// Requests over TLS in a cluster of three, to a client of the same node or of another one, which answers with the
     /// same value. With `is_polling`, Quorate's nodes and clients poll before they sleep.
     Requests { is_remote: bool, window: u32, is_polling: bool },
@@ -35,7 +37,7 @@ pub(crate) const REQUEST_BYTES: u32 = 128;
 
 /// The names do not change: the filters of the command line refer to them. Rows that share a run are neighbours, so that
 /// the runs of a ratio are close in time.
-pub(crate) const SCENARIOS: [Scenario; 18] = [
+pub(crate) const SCENARIOS: [Scenario; 19] = [
     publish("durable R3, 128 B, window 1", 1, 128, false),
     publish("durable R3, 128 B, window 64", 64, 128, false),
     publish("durable R3, 128 B, window 1024", 1_024, 128, false),
@@ -43,6 +45,7 @@ pub(crate) const SCENARIOS: [Scenario; 18] = [
     publish("durable R3, 1 KiB, window 1024", 1_024, 1_024, false),
     fanout("fan-out to 100 over TLS, max", 100, None),
     fanout("fan-out to 1000 over TLS, 1000/s", 1_000, Some(1_000)),
+    Scenario { name: "tree of 100,000 to 100 on followers, 10,000/s", phase: 0, load: Load::Tree },
     requests("requests over TLS, 128 B, same node", false, 1, false),
     requests("requests over TLS, 128 B, same node, polling", false, 1, true),
     requests("requests over TLS, 128 B, other node", true, 1, false),
