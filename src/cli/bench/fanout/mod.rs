@@ -45,6 +45,7 @@ const COLUMNS: &[Column] = &[
     ("deliveries/s", column::rate),
     ("p50 / p99 / p99.9 ms", column::latency),
     ("max ms", column::latency_max),
+    ("discarding, max ms", |row| column::figure(row, "discarding_lag_max_ms", 1)),
     ("server CPU s/M", column::server_cpu),
     ("client CPU s/M", column::client_cpu),
     ("RSS MB", column::rss),
