@@ -26,6 +26,9 @@ func createCluster() {
 		must("cert", "node", n.name, "--dir", folder)
 		nodes = append(nodes, n)
 	}
+	if hasRelays() {
+		startRelays()
+	}
 	os.WriteFile(in("client.toml"), fmt.Appendf(nil, "addresses = [%s]\nca = 'ca.pem'\nprincipal = 'admin'\n"+
 		"password_file = 'admin.password'\n", addresses(nodes, 0)), 0o600)
 	for _, n := range nodes[:3] {

@@ -43,6 +43,7 @@ var faults = map[string]func(){
 		pause(0.1, 1.2)
 		outage(n)
 	},
+	"lag":     lag,
 	"add":     add,
 	"remove":  remove,
 	"replace": replace,

@@ -19,6 +19,7 @@ var (
 	seconds        = flag.Int("seconds", 140, "for how many seconds faults begin; each kind comes at least once")
 	chosenFaults   = flag.String("faults", strings.Join(slices.Sorted(maps.Keys(faults)), ",")+",clock", "the kinds of faults")
 	firstPort      = flag.Int("port", 31000, "the first of 50 ports on loopback")
+	roundTrip      = flag.Duration("round-trip", 0, "the round trip between any two nodes, such as 70ms")
 	keepsFolder    = flag.Bool("keep", false, "keep the nodes' data and logs even if the run is right")
 	tearsAlways    = flag.Bool("tear-always", false, "tear the unflushed writes at every power cut, instead of at half of them")
 	isDiskLying    = flag.Bool("lying-disk", false, "a control: acknowledged writes are lost once, so the run must end wrong")
@@ -28,12 +29,18 @@ var (
 // A run that lasts this much longer than its faults is taken to hang.
 const overtime = 15 * time.Minute
 
+// Followers do not recognise commits on shorter links. On longer ones, the timeouts of the requests and leases are too short.
+const roundTripMin, roundTripMax = time.Millisecond, 250 * time.Millisecond
+
 func main() {
 	if len(os.Args) < 3 {
 		cannot("start this program with tests/faults/run")
 	}
 	program, shim = os.Args[1], os.Args[2]
 	flag.CommandLine.Parse(os.Args[3:])
+	if *roundTrip != 0 && (*roundTrip < roundTripMin || *roundTrip > roundTripMax) {
+		cannot("the round trip must be 0, or between %v and %v", roundTripMin, roundTripMax)
+	}
 	names, hasClocks := readFaults()
 	createFolder()
 	duration := time.Duration(*seconds) * time.Second
@@ -44,6 +51,9 @@ func main() {
 	var clients, workers load
 	topics, jobs := newRegisters(), newQueues()
 	provokeStaleRead(topics)
+	if hasRelays() {
+		readAheadOfLeader(topics)
+	}
 	jobs.run(&clients, &workers)
 	topics.run(&clients)
 	clients.repeat(200*time.Millisecond, func(round int) { writeBallast(round, 60_000) })

@@ -13,11 +13,11 @@ import (
 )
 
 // The offsets of the fields of `struct control` in shim/shim.c.
-const controlClock, controlFlush, controlLies, controlBlocked = 0, 8, 16, 24
+const controlClock, controlFlush, controlLies, controlHolds, controlBlocked = 0, 8, 16, 24, 32
 
 type node struct {
 	name     string
-	port     int // The port for clients. The ports for peers, health checks and HTTP follow it.
+	port     int // The port for clients. The ports for peers, health checks, HTTP and the relay follow it.
 	control  *os.File
 	running  atomic.Pointer[process]
 	mayEnd   atomic.Bool
@@ -36,7 +36,7 @@ func (n *node) configure(expect int, seeds []*node) {
 	os.WriteFile(in(n.name+".toml"), fmt.Appendf(nil, `name = '%[1]s'
 dir = '%[2]s'
 client.listen = '127.0.0.1:%[3]d'
-peer.listen = '127.0.0.1:%[4]d'
+peer = { listen = '127.0.0.1:%[4]d', advertise = '127.0.0.1:%[9]d' }
 http.listen = '127.0.0.1:%[5]d'
 web = { listen = '127.0.0.1:%[6]d', plain = true }
 cluster = { expect = %[7]d, seeds = [%[8]s] }
@@ -44,7 +44,8 @@ tls = { ca = 'ca.pem', certificate = '%[1]s.pem', key = '%[1]s.key' }
 security.admin_password_file = 'admin.password'
 log = { segment_bytes = '4MiB', retain_bytes = '4MiB', snapshot_bytes = '4MiB' }
 node.poll = '0ms'
-`, n.name, in(n.name+".data"), n.port, n.port+1, n.port+2, n.port+3, expect, addresses(seeds, 1)), 0o600)
+`, n.name, in(n.name+".data"), n.port, n.port+1, n.port+2, n.port+3, expect,
+		addresses(seeds, advertisedOffset()), n.port+advertisedOffset()), 0o600)
 }
 
 func (n *node) start() {
@@ -107,5 +108,8 @@ func (n *node) set(field, value int64) {
 }
 
 // block drops what n sends to a peer.
-func (n *node) block(peer *node) { n.control.WriteAt([]byte{1}, int64(controlBlocked+peer.port+1)) }
-func (n *node) unblock()         { n.control.WriteAt(make([]byte, 65536), controlBlocked) }
+func (n *node) block(peer *node) {
+	n.control.WriteAt([]byte{1}, int64(controlBlocked+peer.port+advertisedOffset()))
+}
+
+func (n *node) unblock() { n.control.WriteAt(make([]byte, 65536), controlBlocked) }

@@ -26,7 +26,7 @@
 
 #define REAL(name) ({ static __typeof__(name) *real; if (!real) real = dlsym(RTLD_NEXT, #name); real; })
 
-struct control { int64_t clock_seconds, flush_microseconds, flushes_lie; uint8_t blocked[65536]; };
+struct control { int64_t clock_seconds, flush_microseconds, flushes_lie, flushes_are_held; uint8_t blocked[65536]; };
 /* `size` bytes follow the head: the former content, or one or two paths. */
 struct head { int64_t kind, inode, offset, length, former_size, size; };
 enum { WRITE = 1, TRUNCATE, FLUSH, CREATE, RENAME, UNLINK };
@@ -146,6 +146,7 @@ int fsync(int file) {
   if (!is_watched(file, &status, link)) return 0;
   fstat(journal, &noted);
   usleep(random() % (control->flush_microseconds + 1));
+  while (control->flushes_are_held) usleep(1000);
   if (!control->flushes_lie) note((struct head){FLUSH, status.st_ino, .offset = noted.st_size}, NULL);
   return 0;
 }
