@@ -81,13 +81,12 @@ impl Sinks {
             if let Some(failure) = self.0.lock().failure.take() {
                 return Err(failure.context("a discarding subscriber has failed"));
             }
-            let behind = self.0.lock().sinks.iter().filter(lacks).count();
-            if behind == 0 {
-                return Ok(());
-            }
+            let behind = self.0.lock().sinks.iter().filter(lacks).map(|sink| sink.events).min();
+            let Some(events) = behind else { return Ok(()) };
             ensure!(
                 source.clock.since(started) < STALL_TIMEOUT,
-                "{behind} discarding subscribers still lack values after {STALL_TIMEOUT:?}"
+                "a discarding subscriber has {events} of {} values after {STALL_TIMEOUT:?}",
+                source.published
             );
             tokio::time::sleep(PAUSE).await;
         }

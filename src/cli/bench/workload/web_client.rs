@@ -279,7 +279,10 @@ impl Buffers {
         while let Some((opcode, payload, after)) = frame_in(rest) {
             match opcode {
                 TEXT => {
-                    newest = payload;
+                    // A heartbeat after the events must not hide their position, because the node may be waiting for it.
+                    if payload.starts_with(EVENT.as_bytes()) {
+                        newest = payload;
+                    }
                     self.has_initial_values = self.has_initial_values
                         || last_line(payload).starts_with(BULK_END.as_bytes());
                     take(payload)?;
@@ -429,6 +432,16 @@ mod tests {
         assert_eq!(count_lines(text.as_bytes()), 4);
         assert_eq!(last_position(b"{\"beat\":\"79.65535\"}\n"), None);
         assert_eq!(last_position(b""), None);
+    }
+
+    #[test]
+    fn the_position_before_a_heartbeat_is_reported() {
+        let mut buffers = Buffers { unseen_bytes: SEEN_BYTES, ..Buffers::new(Vec::new()) };
+        for line in [r#"{"p":"7.1","t":"1"}"#, r#"{"beat":"7.1"}"#] {
+            buffers.received.extend([&[0x80 | TEXT, line.len() as u8], line.as_bytes()].concat());
+        }
+        buffers.take_messages(|_| Ok(())).unwrap();
+        assert!(buffers.sending.ends_with(br#"{"seen":"7.1"}"#));
     }
 
     #[test]
