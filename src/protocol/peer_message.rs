@@ -19,7 +19,9 @@ use quorate_model::node::name::NodeName;
 ///
 /// The oldest is the newest of the last release, so that a cluster can be upgraded node by node. What a later version adds is
 /// sent only to peers that support it, see [`Hello::common_version`].
-pub const PEER_VERSIONS: (u16, u16) = (5, 5);
+pub const PEER_VERSIONS: (u16, u16) = (5, 6);
+/// The first version in which a leader announces its flushes to its followers.
+pub const ANNOUNCING_VERSION: u16 = 6;
 /// The first byte of the stream that carries hellos.
 pub const CONTROL_LANE: u8 = 0;
 /// The kind of a hello's frame on the control lane.
@@ -124,6 +126,9 @@ pub struct Hello {
     /// The highest feature level that it accepts; `None` from the last release.
     #[n(25)]
     pub feature_level: Option<u8>,
+    /// Its settings ask that it leads.
+    #[cbor(n(26), with = "or_default", has_nil)]
+    pub prefers_to_lead: bool,
 }
 
 /// The step of a member that was started with other replicated topics than before.
@@ -206,6 +211,7 @@ impl Hello {
             is_fed: false,
             switches_change: None,
             feature_level: None,
+            prefers_to_lead: false,
         }
     }
 

@@ -128,6 +128,8 @@ pub struct Timing {
     pub dead_member_timeout: Option<Duration>,
     /// Minimum of live voters, if above the majority, without which a leader proposes nothing.
     pub quorum: Option<usize>,
+    /// Other leaders hand over to this node.
+    pub prefers_to_lead: bool,
     /// Maximum of entries in one request to a follower; with the default, the limit in bytes is
     /// reached first.
     pub request_entries: u64,
@@ -149,6 +151,7 @@ impl Default for Timing {
             node_lost_timeout: Duration::from_secs(2),
             dead_member_timeout: None,
             quorum: None,
+            prefers_to_lead: false,
             request_entries: 1_024,
             compare_entries: 1_024,
             are_deadlines_short: false,

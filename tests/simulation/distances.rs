@@ -185,7 +185,7 @@ fn leadership_is_transferred_to_a_distant_voter_by_one_election() {
 }
 
 /// Runs a client's program to its end.
-async fn result_of<T: Send + 'static>(
+pub(crate) async fn result_of<T: Send + 'static>(
     world: &mut World,
     client: ClientId,
     program: impl Future<Output = T> + Send + 'static,

@@ -133,6 +133,7 @@ pub(super) fn timing(cluster: &ClusterSettings) -> Timing {
         node_lost_timeout: cluster.node_lost_timeout,
         dead_member_timeout: cluster.dead_member_timeout,
         quorum: cluster.quorum.map(|quorum| quorum as usize),
+        prefers_to_lead: cluster.prefer_leader,
         ..Timing::default()
     }
 }

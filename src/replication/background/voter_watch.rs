@@ -18,6 +18,7 @@ use crate::core::Core;
 use crate::members::peer_rpc::{self, Fitness};
 use crate::status::NodeState;
 use quorate_domain::id::NodeId;
+use quorate_domain::node::members::MemberRole;
 use quorate_protocol::peer_message::Hello;
 
 /// Pause between two rounds of requests.
@@ -148,6 +149,26 @@ impl Core {
         }
     }
 
+    /// The voters that ask to lead, and could: they serve clients, are not leaving, are connected to all voters that this
+    /// node is connected to, and find these enough for their own `cluster.quorum`.
+    pub(crate) fn preferred_successors(&self) -> Vec<NodeId> {
+        let (roster, voters) = (self.peers.roster(), self.peers.connected_voters());
+        let hellos: Vec<Hello> = voters.iter().filter_map(|id| self.peers.hello(*id)).collect();
+        let is_ready = |id: &NodeId| {
+            let answers = self.voter_answers.0.borrow();
+            answers.get(id).is_some_and(|answer| answer.fitness.state == NodeState::Ready)
+        };
+        let is_preferred = |hello: Hello| {
+            hello.prefers_to_lead && hellos.iter().all(|other| are_linked(&hello, other))
+        };
+        let has_quorum = |id: &NodeId| {
+            self.peers.quorum_of(roster.voters().count(), Some(*id)) <= voters.len() + 1
+        };
+        let staying = roster.voters().filter(|voter| voter.role == MemberRole::Voter);
+        let ready = staying.map(|voter| voter.id).filter(is_ready).filter(has_quorum);
+        ready.filter(|id| self.check_voter(*id, None).is_ok_and(is_preferred)).collect()
+    }
+
     /// The obstacle by the valid answers; with `after`, only by the answers to later requests.
     fn obstacle_by(&self, after: Option<Instant>) -> Option<String> {
         let roster = self.peers.roster();
@@ -193,14 +214,15 @@ impl Core {
 /// Removes the voter that lacks the most connections to the others; `None` if all are connected to each other. Connections
 /// to one common voter are not enough, because its log may be too short for it to be elected.
 fn take_least_linked(voters: &mut Vec<Hello>) -> Option<Hello> {
-    let are_linked = |one: &Hello, other: &Hello| {
-        one.name == other.name
-            || one.is_linked_to(&other.name, other.incarnation)
-                && other.is_linked_to(&one.name, one.incarnation)
-    };
     let missing = |one: &Hello| voters.iter().filter(|other| !are_linked(one, other)).count();
     let (place, count) = voters.iter().map(missing).enumerate().max_by_key(|(_, count)| *count)?;
     (count > 0).then(|| voters.remove(place))
+}
+
+fn are_linked(one: &Hello, other: &Hello) -> bool {
+    one.name == other.name
+        || one.is_linked_to(&other.name, other.incarnation)
+            && other.is_linked_to(&one.name, one.incarnation)
 }
 
 #[cfg(test)]

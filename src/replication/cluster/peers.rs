@@ -206,6 +206,15 @@ impl Peers {
         self.connected().into_iter().map(|id| self.round_trip(id.0)).max().unwrap_or_default()
     }
 
+    /// The time until the nearest majority of the voters has answered this one; zero if no majority is connected.
+    pub(crate) fn quorum_round_trip(&self) -> Duration {
+        let voters = self.connected_voters().into_iter();
+        let mut times: Vec<Duration> = voters.map(|id| self.round_trip(id.0)).collect();
+        times.push(Duration::ZERO);
+        times.sort();
+        times.get(self.roster().voters().count() / 2).copied().unwrap_or_default()
+    }
+
     /// Sends one frame to a member on a separate stream and waits for the answer: for `patience`, and for the way, on
     /// which something may be lost once.
     pub(crate) async fn call(

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use quorate_storage::snapshot::Catalogue;
 use quorate_storage::{Completion, Log, LogError, Poisoned, ReadError, Record, RecordKind};
 
+use crate::consensus::network::announcements::Announcements;
 use crate::consensus::pace::Pace;
 use crate::consensus::raft_codec::{take_vote, vote_bytes};
 use crate::consensus::raft_types::{
@@ -56,6 +57,8 @@ pub(crate) struct LogStore {
     unpurged: Arc<Mutex<Repeated>>,
     /// Learns how long flushes take.
     pace: Option<Pace>,
+    /// Learns what is appended and flushed.
+    announcements: Announcements,
     /// Held by a purge in the background; has the error of the last one. `None`: the library waits for each purge.
     purging: Option<Arc<tokio::sync::Mutex<Option<io::Error>>>>,
     /// This node's id and the terms that it has led in this run, if apply reads the entries of all other terms itself.
@@ -64,9 +67,20 @@ pub(crate) struct LogStore {
 
 impl LogStore {
     pub(crate) fn new(log: Log, catalogue: Arc<Catalogue>, supervisor: Supervisor) -> Self {
-        let (unpurged, led) = (Arc::default(), None);
+        let (unpurged, led, announcements) = (Arc::default(), None, Announcements::default());
         let (log_repairer, committed, pace, purging) = (None, None, None, None);
-        Self { log, catalogue, supervisor, log_repairer, committed, unpurged, pace, purging, led }
+        Self {
+            log,
+            catalogue,
+            supervisor,
+            log_repairer,
+            committed,
+            unpurged,
+            pace,
+            announcements,
+            purging,
+            led,
+        }
     }
 
     /// Gives the library placeholders for the entries that are to be applied, see
@@ -112,6 +126,10 @@ impl LogStore {
     /// Tells `pace` how long flushes take.
     pub(crate) fn with_pace(self, pace: Pace) -> Self {
         Self { pace: Some(pace), ..self }
+    }
+
+    pub(crate) fn with_announcements(self, announcements: Announcements) -> Self {
+        Self { announcements, ..self }
     }
 
     /// Never cuts what has been applied, nor what is at `known` or before it.
@@ -300,7 +318,9 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let records: Vec<Record> = entries.into_iter().map(record_of).collect();
+        let entries = entries.into_iter().inspect(|entry| self.announcements.appending(entry));
+        let records: Vec<Record> = entries.map(record_of).collect();
+        let last = records.last().map(|record| log_id(record.term, record.index));
         let given = Clock::system().now();
         #[cfg(feature = "otlp")]
         quorate_runtime::telemetry::traces::appending(
@@ -314,6 +334,7 @@ impl RaftLogStorage<Types> for LogStore {
             // then the callback is kept outside of the completion.
             let slot = Arc::new(Mutex::new(Some(callback)));
             let (inside, pace) = (Arc::clone(&slot), pace.clone());
+            let announcements = self.announcements.clone();
             let done: Completion = Box::new(move |result: Result<(), Poisoned>| {
                 let callback = inside.lock().take();
                 let took = Clock::system().since(given);
@@ -322,6 +343,9 @@ impl RaftLogStorage<Types> for LogStore {
                 quorate_runtime::telemetry::traces::flushed(given);
                 if let Some(pace) = pace {
                     pace.flushed(given, took);
+                }
+                if let Some(last) = last.filter(|_| result.is_ok()) {
+                    announcements.flushed(last);
                 }
                 if let Some(callback) = callback {
                     callback.io_completed(result.map_err(io::Error::other));

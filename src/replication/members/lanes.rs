@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::background::quorum_watch::LeaderContact;
 use crate::cluster::{Lane, Lanes};
@@ -14,9 +14,9 @@ use crate::consensus::append_frame::{
 };
 use crate::consensus::campaign::{Campaign, Rival};
 use crate::consensus::network::commit_notice::NoticeReceiver;
+use crate::consensus::network::recognition::Recognition;
 use crate::consensus::network::{
-    CALL_HEARTBEAT, CALL_PRE_VOTE, CALL_TRANSFER, CALL_VOTE, FRAME_ACCEPTED, FRAME_APPEND,
-    FRAME_NOTICE, FRAME_PAYLOAD,
+    CALL_HEARTBEAT, CALL_PRE_VOTE, CALL_TRANSFER, CALL_VOTE, FRAME_ACCEPTED,
 };
 use crate::consensus::pace::Pace;
 use crate::consensus::raft_types::{Types, parts};
@@ -24,6 +24,7 @@ use crate::consensus::snapshot_transfer::{receive_snapshot, serve_snapshot};
 use crate::consensus::state_store::Raft;
 use crate::consensus::vote_gate::VoteGate;
 use crate::log_state::{AppliedLog, LogHealth};
+use crate::members::append_requests::{AppendRequests, messages};
 use crate::members::committed::is_contradicted;
 use crate::members::peer_rpc::{self, RpcServer};
 use crate::peer::{FrameReceiver, FrameSender, IncomingStream};
@@ -210,29 +211,18 @@ impl ConsensusLanes {
 
     /// Serves an append lane: requests in, answers out, both in order.
     async fn append(&self, mut sender: FrameSender, receiver: FrameReceiver) {
-        let (gate, raft, supervisor) =
-            (self.gate.clone(), self.raft.clone(), self.supervisor.clone());
-        // One lane belongs to one leader and one term: its answers go to that leader.
+        let (notices, matched) = (NoticeReceiver::default(), watch::Sender::new(None));
         let lane_term = Arc::new(OnceLock::new());
-        let first_term = Arc::clone(&lane_term);
-        let notices = NoticeReceiver::default();
-        let arrivals = notices.clone();
-        let requests = futures::stream::unfold(receiver, move |mut receiver| {
-            let (gate, first_term) = (gate.clone(), Arc::clone(&first_term));
-            let (raft, supervisor, arrivals) = (raft.clone(), supervisor.clone(), arrivals.clone());
-            async move {
-                let (request, is_notice) = next_append(&mut receiver).await?;
-                let term = request.vote.leader_id.term;
-                if *first_term.get_or_init(|| term) != term
-                    || is_contradicted(&raft, &supervisor, &request)
-                {
-                    return None;
-                }
-                gate.leader_commits(term, request.leader_commit.as_ref());
-                arrivals.received(is_notice);
-                Some((request, receiver))
-            }
-        });
+        let requests = AppendRequests {
+            messages: messages(receiver),
+            term: Arc::clone(&lane_term),
+            notices: notices.clone(),
+            recognition: Recognition::new(matched.subscribe()),
+            gate: self.gate.clone(),
+            raft: self.raft.clone(),
+            supervisor: self.supervisor.clone(),
+        };
+        let requests = futures::stream::unfold(requests, AppendRequests::next);
         let answers = self.raft.stream_append(requests).ready_chunks(ANSWERS_PER_WRITE);
         let mut answers = std::pin::pin!(answers);
         while let Some(batch) = answers.next().await {
@@ -242,6 +232,11 @@ impl ConsensusLanes {
                     self.contact.record();
                     let term = lane_term.get().copied().unwrap_or(0);
                     self.gate.matches(term, result.as_ref().ok().and_then(Option::as_ref));
+                }
+                if let Ok(last) = result
+                    && last > *matched.borrow()
+                {
+                    matched.send_replace(last);
                 }
                 if notices.is_needed(&result)
                     && sender.queue(FRAME_ACCEPTED, &accepted_bytes(&result)).is_err()
@@ -269,24 +264,4 @@ enum BeatAnswer {
 /// Whether the answer shows that the request came from a leader that this node follows.
 fn accepted(result: &AppendResult<Types>) -> bool {
     !matches!(result, Err(AppendError::HigherVote(_)))
-}
-
-/// The next append request, and whether it is a commit notice; `None` at the end of the lane or when it is malformed.
-pub(crate) async fn next_append(
-    receiver: &mut FrameReceiver,
-) -> Option<(AppendEntriesRequest<Types>, bool)> {
-    let frame = receiver.next().await.ok()??;
-    let is_notice = frame.kind == FRAME_NOTICE;
-    if frame.kind != FRAME_APPEND && !is_notice {
-        return None;
-    }
-    let mut head = AppendHead::take(frame.body).ok()?;
-    while head.missing() > 0 {
-        let frame = receiver.next().await.ok()??;
-        if frame.kind != FRAME_PAYLOAD {
-            return None;
-        }
-        head.add(frame.body).ok()?;
-    }
-    Some((head.whole().ok()?, is_notice))
 }

@@ -1,5 +1,6 @@
 //! What members know of each other, and the requests that they send each other.
 
+mod append_requests;
 pub(super) mod committed;
 pub(super) mod contacts;
 pub(super) mod directory_check;
@@ -10,5 +11,6 @@ pub(super) mod lanes;
 mod leadership_transfer;
 pub(super) mod log_ends;
 pub(super) mod peer_rpc;
+pub(super) mod preferred_leader;
 pub(super) mod read_barrier;
 pub(super) mod reconciliation;

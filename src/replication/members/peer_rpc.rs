@@ -35,9 +35,9 @@ use crate::background::oldest_entry::OldestEntry;
 use crate::background::quorum_watch::QuorumView;
 use crate::backlog::{Backlog, WaitingClients};
 use crate::cluster::{Lane, PeerFault, Peers};
+use crate::consensus::network::announcements::Announcements;
 use crate::consensus::network::unanswered::WaitingReads;
 use crate::consensus::raft_codec::{CodecError, need};
-use crate::consensus::raft_types::LogId;
 use crate::consensus::state_store::Raft;
 use crate::log_state::LogHealth;
 use crate::log_state::state::AppliedState;
@@ -69,6 +69,7 @@ const ANSWER_PATIENCE: Duration = Duration::from_millis(150);
 pub(crate) struct RpcServer {
     pub(crate) raft: Raft,
     pub(crate) reads: WaitingReads,
+    pub(crate) announcements: Announcements,
     pub(crate) applied: AppliedState,
     pub(crate) state: watch::Receiver<NodeState>,
     pub(crate) drain_plans: DrainPlans,
@@ -178,31 +179,31 @@ impl RpcServer {
     /// which; `None` if there is none, it is behind or does not answer, or this node does not lead: from the request
     /// on nothing is written until somebody is elected.
     pub(crate) async fn hand_over(&self, to: u64) -> Option<u64> {
-        let successor = {
+        let (successor, last) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
             let live = contacts::live(&metrics, &self.peers);
             let last = metrics.last_log_index.unwrap_or(0);
-            let keeps_up = |log: &Option<LogId>| {
-                last.saturating_sub(log.as_ref().map_or(0, |log| log.index())) <= LAG_MAX
-            };
             let logs = metrics.replication.as_ref()?.iter();
-            let others =
-                logs.filter(|(id, log)| voters.contains(id) && live.contains(id) && keeps_up(log));
+            let others = logs.filter(|(id, _)| voters.contains(id) && live.contains(id));
             let meant = others.filter(|(id, _)| to == 0 || **id == to);
-            *meant.max_by_key(|(_, log)| log.as_ref().map(|id| id.index()))?.0
+            (*meant.max_by_key(|(_, log)| log.as_ref().map(|id| id.index()))?.0, last)
         };
-        report(&self.peers, successor, ANSWER_PATIENCE).await.ok()?;
+        // The request travels behind the entries, so those that are only on their way to a distant voter are no lag.
+        let report = report(&self.peers, successor, ANSWER_PATIENCE).await.ok();
+        report.filter(|report| last.saturating_sub(report.last_index) <= LAG_MAX)?;
         self.raft.trigger().transfer_leader(successor).await.ok()?;
         Some(successor)
     }
 
-    /// The leader's read index, confirmed by a quorum; `None` if this node does not lead.
+    /// The leader's read index, confirmed by a quorum; `None` if this node does not lead. It includes what a follower may
+    /// have acknowledged before this node knows of the commit, so its entry may not be committed yet.
     pub(crate) async fn read_index(&self) -> Option<u64> {
         let _waiting = self.reads.begin();
+        let announced = self.announcements.newest();
         let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
-        Some(confirmed.read_log_id().index())
+        announced.max(Some(*confirmed.read_log_id().log_id())).map(|id| id.index())
     }
 }
 

@@ -24,6 +24,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::background::quorum_watch::QuorumView;
 use crate::cluster::{Lane, Peers};
+use crate::consensus::network::spacing::reach;
 use crate::consensus::raft_types::Commands;
 use crate::consensus::state_store::Raft;
 use crate::log_state::Journal;
@@ -89,6 +90,18 @@ pub(crate) fn leader_route(raft: &Raft) -> LeaderRoute {
     }
 }
 
+/// Completes when the route is no longer this one.
+pub(crate) async fn route_changed(raft: &Raft, from: LeaderRoute) {
+    let mut server = raft.server_metrics();
+    server.borrow_and_update();
+    while leader_route(raft) == from {
+        if server.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        server.borrow_and_update();
+    }
+}
+
 /// The task that takes commands from [`Pending`] and [`Forwarded`] and brings them into the log.
 #[derive(Debug)]
 pub(crate) struct Proposer {
@@ -114,22 +127,12 @@ impl Proposer {
     }
 
     async fn follow_leader(&self) {
-        let mut server = self.raft.server_metrics();
         let mut logged = LeaderRoute::Unknown;
         loop {
-            server.borrow_and_update();
             let here = leader_route(&self.raft);
-            let changed = async {
-                while leader_route(&self.raft) == here {
-                    if server.changed().await.is_err() {
-                        std::future::pending::<()>().await;
-                    }
-                    server.borrow_and_update();
-                }
-            };
             self.pending.requeue_all();
             tokio::select! {
-                () = changed => {}
+                () = route_changed(&self.raft, here) => {}
                 () = self.log_leader_change(here, &mut logged) => {}
                 () = async {
                     match here {
@@ -201,9 +204,11 @@ impl Proposer {
         let mut window = Window::new(self.clock.now());
         let (mut batch, mut is_served) = (Batch::default(), false);
         loop {
-            let mut has_room = false;
+            let (mut has_room, mut room_at) = (false, None);
             while quorum.borrow().is_quorate() {
                 let now = self.clock.now();
+                window.follow_link(now, || self.peers.quorum_round_trip());
+                room_at = window.next_place_at().filter(|at| *at > now);
                 let Some(room) = window.room(now) else { break };
                 let is_held = |principal: &Principal, waiting: Amount| {
                     window.excludes(room, principal, waiting.bytes)
@@ -241,6 +246,7 @@ impl Proposer {
                 }
                 () = self.pending.queued(), if has_room => {}
                 () = self.forwarded.queued(), if has_room => {}
+                () = reach(room_at) => {}
                 changed = quorum.changed() => {
                     if changed.is_err() {
                         return;

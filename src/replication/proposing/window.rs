@@ -7,7 +7,10 @@
 //!
 //! A light writer does not wait for room as well. While the window is full, its commands form a small *extra entry*.
 //!
-//! The window reads no clock and needs no timer.
+//! On a long link, the window has [further places](Spacing) for entries, so that steady writes do not wait for room. Its full
+//! size in bytes grows there for as long as entries do not queue, so that the distance does not limit the throughput.
+//!
+//! The window reads no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +19,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::fair_queue::{Batch, Principal};
+use crate::consensus::network::spacing::Spacing;
 use quorate_domain::limits::ENTRY_BYTES_SOFT;
 
-/// Entries that a leader has proposed and not yet applied, without the extra entry.
+/// Entries that a leader has proposed and not yet applied on a short link, without the extra entry.
 const ENTRIES_IN_FLIGHT: usize = 3;
-/// The full and the narrowest window.
+/// The full window on a short link, and the narrowest one.
 const WINDOW_BYTES_MAX: usize = ENTRIES_IN_FLIGHT * ENTRY_BYTES_SOFT;
 const WINDOW_BYTES_MIN: usize = 32 * 1024;
 /// The size of the extra entry, of which one at a time is in flight.
@@ -41,12 +45,15 @@ const LIGHT_MEMORY: Duration = Duration::from_secs(2);
 const BASE_LIFE_FACTOR: u32 = 100;
 const BASE_LIFE_MIN: Duration = Duration::from_secs(2);
 const BASE_LIFE_MAX: Duration = Duration::from_secs(20);
+/// An entry that takes more round trips has queued, so a larger window would only add to its time.
+const QUEUED_ROUND_TRIPS: u32 = 2;
 
 /// The window of one term.
 #[derive(Debug)]
 pub(super) struct Window {
     /// The size while there is a light writer.
     narrow_bytes: usize,
+    link: Link,
     entries_in_flight: usize,
     bytes_in_flight: usize,
     has_extra_in_flight: bool,
@@ -54,6 +61,19 @@ pub(super) struct Window {
     /// The smoothed time of an entry in a nearly empty window, and when it was last measured.
     base: Option<(Duration, Instant)>,
     writers: Writers,
+}
+
+/// What the distance to a majority adds to the window.
+#[derive(Debug)]
+struct Link {
+    round_trip: Duration,
+    /// When the round trip is measured again.
+    due: Instant,
+    spacing: Spacing,
+    /// What the full window has grown by.
+    bytes: usize,
+    /// When the last entry was proposed.
+    proposed_at: Instant,
 }
 
 /// Room for one entry.
@@ -66,7 +86,7 @@ pub(super) struct Room {
 /// An entry that is proposed and not yet applied.
 #[derive(Debug)]
 pub(super) enum Flight {
-    InWindow { proposed_at: Instant, bytes: usize, measures_base: bool },
+    InWindow { proposed_at: Instant, bytes: usize, measures_base: bool, needs_size: bool },
     Extra,
 }
 
@@ -84,6 +104,13 @@ impl Window {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             narrow_bytes: WINDOW_BYTES_MAX,
+            link: Link {
+                round_trip: Duration::ZERO,
+                due: now,
+                spacing: Spacing::default(),
+                bytes: 0,
+                proposed_at: now,
+            },
             entries_in_flight: 0,
             bytes_in_flight: 0,
             has_extra_in_flight: false,
@@ -98,13 +125,29 @@ impl Window {
         }
     }
 
+    /// Takes the round trip to a majority, once in each period.
+    pub(super) fn follow_link(&mut self, now: Instant, round_trip: impl FnOnce() -> Duration) {
+        let link = &mut self.link;
+        if now >= link.due {
+            (link.round_trip, link.due) = (round_trip(), now + PERIOD);
+            link.spacing = Spacing::of(link.round_trip);
+            link.bytes = link.bytes.min(link.spacing.bytes());
+        }
+    }
+
+    /// From when on the next entry may take a further place, if it needs one and there is one.
+    pub(super) fn next_place_at(&self) -> Option<Instant> {
+        let taken = self.entries_in_flight.checked_sub(ENTRIES_IN_FLIGHT)?;
+        self.link.spacing.next_after(self.link.proposed_at, taken)
+    }
+
     /// The room for the next entry. An empty window always has room.
     pub(super) fn room(&self, now: Instant) -> Option<Room> {
         let window = self.bytes(now);
         let entry = ENTRY_BYTES_SOFT.min(window / 2);
-        let has_room = self.entries_in_flight < ENTRIES_IN_FLIGHT
-            && self.bytes_in_flight + entry / 2 <= window;
-        if has_room {
+        let has_place = self.entries_in_flight < ENTRIES_IN_FLIGHT
+            || self.next_place_at().is_some_and(|at| at <= now);
+        if has_place && self.bytes_in_flight + entry / 2 <= window {
             return Some(Room { bytes: entry, is_extra: false });
         }
         let has_extra = !self.has_extra_in_flight
@@ -133,19 +176,23 @@ impl Window {
             return Flight::Extra;
         }
         self.is_own_first = !self.is_own_first;
-        // A large command counts as one full entry, so that a wide window has room for several.
-        let bytes = batch.bytes.min(ENTRY_BYTES_SOFT);
+        // A large command counts as one full entry, so that a wide window has room for several. In the further places it
+        // counts fully, because there are many of them.
+        let is_further = self.entries_in_flight >= ENTRIES_IN_FLIGHT;
+        let bytes = if is_further { batch.bytes } else { batch.bytes.min(ENTRY_BYTES_SOFT) };
+        self.link.proposed_at = now;
         self.entries_in_flight += 1;
         self.bytes_in_flight += bytes;
         let measures_base = self.bytes_in_flight.min(self.bytes(now)) <= WINDOW_BYTES_MIN;
         self.writers.begin_period_if_due(now);
         self.writers.record(batch);
-        Flight::InWindow { proposed_at: now, bytes, measures_base }
+        let needs_size = self.bytes_in_flight > self.full_bytes() / 2;
+        Flight::InWindow { proposed_at: now, bytes, measures_base, needs_size }
     }
 
     /// Records that an entry is applied, and adapts the size to the time that it took.
     pub(super) fn applied(&mut self, flight: &Flight, now: Instant) {
-        let Flight::InWindow { proposed_at, bytes, measures_base } = *flight else {
+        let Flight::InWindow { proposed_at, bytes, measures_base, needs_size } = *flight else {
             self.has_extra_in_flight = false;
             return;
         };
@@ -155,20 +202,30 @@ impl Window {
         if measures_base {
             self.base = Some((self.base.map_or(time, |(base, _)| smoothed(base, time)), now));
         }
+        let link = &mut self.link;
+        if time > link.round_trip * QUEUED_ROUND_TRIPS {
+            link.bytes = link.bytes.saturating_sub(bytes / 2);
+        } else if needs_size {
+            link.bytes = link.spacing.bytes().min(link.bytes + bytes / 2);
+        }
         let bytes = self.narrow_bytes;
         self.narrow_bytes = match self.base {
             Some((base, _)) if self.writers.has_light(now) => {
                 let is_late = time > TARGET_MIN.max(base * TARGET_PERCENT / 100);
                 let adapted = if is_late { bytes - bytes / 8 } else { bytes + bytes / 16 };
-                adapted.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX)
+                adapted.clamp(WINDOW_BYTES_MIN, self.full_bytes())
             }
-            _ => WINDOW_BYTES_MAX,
+            _ => self.full_bytes(),
         };
+    }
+
+    fn full_bytes(&self) -> usize {
+        WINDOW_BYTES_MAX + self.link.bytes
     }
 
     fn bytes(&self, now: Instant) -> usize {
         if !self.writers.has_light(now) {
-            return WINDOW_BYTES_MAX;
+            return self.full_bytes();
         }
         let knows_base = self.base.is_some_and(|(base, at)| {
             now < at + (base * BASE_LIFE_FACTOR).clamp(BASE_LIFE_MIN, BASE_LIFE_MAX)
@@ -225,6 +282,9 @@ mod tests {
         busy_until: Instant,
         flights: VecDeque<(Instant, Flight)>,
         delay: Duration,
+        /// The part of the delay that the network measures; the rest is that of the disks.
+        round_trip: Duration,
+        nanoseconds_per_byte: u64,
     }
 
     /// What happened in some seconds.
@@ -235,11 +295,22 @@ mod tests {
     }
 
     impl Model {
-        const NANOSECONDS_PER_BYTE: u64 = 50;
-
         fn new(delay_ms: u64) -> Self {
             let (now, delay) = (Clock::system().now(), Duration::from_millis(delay_ms));
-            Self { window: Window::new(now), now, busy_until: now, flights: VecDeque::new(), delay }
+            Self {
+                window: Window::new(now),
+                now,
+                busy_until: now,
+                flights: VecDeque::new(),
+                delay,
+                round_trip: Duration::ZERO,
+                nanoseconds_per_byte: 50,
+            }
+        }
+
+        fn distant(round_trip_ms: u64, nanoseconds_per_byte: u64) -> Self {
+            let round_trip = Duration::from_millis(round_trip_ms);
+            Self { round_trip, nanoseconds_per_byte, ..Self::new(round_trip_ms + 2) }
         }
 
         /// A second principal has this many bytes of every 1,024.
@@ -247,16 +318,22 @@ mod tests {
             let end = self.now + Duration::from_secs(seconds);
             let (mut total, mut times) = (0, Vec::new());
             while self.now < end {
+                self.window.follow_link(self.now, || self.round_trip);
                 while let Some(room @ Room { bytes, is_extra: false }) = self.window.room(self.now)
                 {
                     let second = bytes * share / 1_024;
                     let mut turns: Vec<(Principal, usize)> = vec![("first".into(), bytes - second)];
                     turns.extend((second > 0).then(|| ("second".into(), second)));
                     let batch = Batch { proposals: Vec::new(), bytes, turns };
-                    let work = Duration::from_nanos(bytes as u64 * Self::NANOSECONDS_PER_BYTE);
+                    let work = Duration::from_nanos(bytes as u64 * self.nanoseconds_per_byte);
                     self.busy_until = self.busy_until.max(self.now + self.delay) + work;
                     let flight = self.window.proposed(room, &batch, self.now);
                     self.flights.push_back((self.busy_until, flight));
+                }
+                let place_at = self.window.next_place_at().filter(|at| *at > self.now);
+                if let Some(at) = place_at.filter(|at| *at < self.flights[0].0) {
+                    self.now = at;
+                    continue;
                 }
                 let (at, flight) = self.flights.pop_front().unwrap();
                 self.now = at;
@@ -358,6 +435,23 @@ mod tests {
             let [alone, beside] = [0, 1].map(|share| Model::new(delay_ms).run(120, share));
             assert!(beside.bytes * 100 > alone.bytes * 95, "{delay_ms}: {beside:?} {alone:?}");
         }
+    }
+
+    #[test]
+    fn a_long_link_does_not_limit_the_throughput() {
+        for share in [0, 1] {
+            let [near, far] = [1, 70].map(|ms| Model::distant(ms, 15).run(60, share));
+            assert!(far.bytes * 100 > near.bytes * 80, "{share}: {far:?} {near:?}");
+        }
+    }
+
+    #[test]
+    fn the_window_shrinks_again_when_a_long_link_becomes_narrow() {
+        let mut model = Model::distant(70, 15);
+        model.run(5, 0);
+        model.nanoseconds_per_byte = 1_000;
+        model.run(30, 0);
+        assert_eq!(model.window.bytes(model.now), WINDOW_BYTES_MAX);
     }
 
     #[test]

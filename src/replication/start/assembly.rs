@@ -24,6 +24,7 @@ use crate::cluster::{Calls, Peers, Roster};
 use crate::consensus::campaign::Campaign;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::network::Network;
+use crate::consensus::network::announcements::Announcements;
 use crate::consensus::network::unanswered::WaitingReads;
 use crate::consensus::pace::Pace;
 use crate::consensus::state_store::{Raft, StateStore, membership_of};
@@ -105,6 +106,7 @@ pub(super) struct Voting {
     pub(super) pace: Pace,
     pub(super) campaign: Campaign,
     pub(super) reads: WaitingReads,
+    pub(super) announcements: Announcements,
 }
 
 impl Assembly {
@@ -248,17 +250,19 @@ impl Assembly {
         let gate = VoteGate::new(self.store.cut);
         let (pace, campaign) =
             (Pace::new(self.timing), Campaign::new(self.member.id.0, self.clock));
-        let reads = WaitingReads::default();
+        let (reads, announcements) = (WaitingReads::default(), Announcements::default());
         // A sole voter campaigns as soon as its engine runs.
         let may_campaign = !gate.is_closed() && !self.is_outgrown() && !is_diverged;
-        let raft = self.engine(restored, may_campaign, &pace, &campaign, &reads).await?;
+        let raft =
+            self.engine(restored, may_campaign, &pace, &campaign, &reads, &announcements).await?;
+        announcements.attach(&raft);
         engine.get_or_init(|| raft.clone());
         if self.is_outgrown() && !gate.is_closed() && !is_diverged {
             let log_has_others =
                 raft.metrics().borrow_watched().membership_config.voter_ids().count() > 1;
             raft.runtime_config().elect(log_has_others);
         }
-        Ok(Voting { raft, gate, log_ends, pace, campaign, reads })
+        Ok(Voting { raft, gate, log_ends, pace, campaign, reads, announcements })
     }
 
     fn core(
@@ -274,6 +278,7 @@ impl Assembly {
         let rpc_server = RpcServer {
             raft: raft.clone(),
             reads: voting.reads.clone(),
+            announcements: voting.announcements.clone(),
             applied: log_state.state.clone(),
             state: self.state.subscribe(),
             drain_plans: DrainPlans::default(),
@@ -419,6 +424,7 @@ impl Assembly {
         pace: &Pace,
         campaign: &Campaign,
         reads: &WaitingReads,
+        announcements: &Announcements,
     ) -> Result<Raft, StartError> {
         let refused =
             |reason: &dyn std::fmt::Display| StartError::Consensus { reason: reason.to_string() };
@@ -451,6 +457,7 @@ impl Assembly {
         .with_placeholders(self.member.id.0)
         .with_repairer(log_repairer.clone())
         .with_committed(log_state.state.clone(), *known)
+        .with_announcements(announcements.clone())
         .with_pace(pace.clone());
         let network = Network {
             peers: self.peers.clone(),
@@ -462,6 +469,7 @@ impl Assembly {
             pace: pace.clone(),
             campaign: campaign.clone(),
             reads: reads.clone(),
+            announcements: announcements.clone(),
         };
         let state_store = StateStore::new(log_state.clone()).with_log(log_store.clone());
         let raft = Raft::new(self.member.id.0, Arc::new(config), network, log_store, state_store);

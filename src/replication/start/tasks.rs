@@ -26,6 +26,7 @@ use crate::members::feed::upstream::FeedServer;
 use crate::members::join::JoinServer;
 use crate::members::lanes::ConsensusLanes;
 use crate::members::log_ends::LogEnds;
+use crate::members::preferred_leader;
 use crate::peer::IncomingStream;
 use crate::proposing::proposer::{Forwarded, Proposer};
 use crate::repair::divergence::Comparison;
@@ -205,6 +206,8 @@ impl Assembly {
         };
         group.spawn("lifecycle", lifecycle.run(comparison, group.stop_signal()));
         group.spawn_until_stop("voter watch", voter_watch::run(Arc::clone(core)));
+        let preference = preferred_leader::run(Arc::clone(core), self.timing.prefers_to_lead);
+        group.spawn_until_stop("preferred leader", preference);
         group.spawn_until_stop("common time", clock_comparison::run(Arc::clone(core)));
     }
 

@@ -91,6 +91,7 @@ dead_member_timeout = "1h"
 multicast = "eu"
 role = "replica"
 upstream = "hub"
+prefer_leader = true
 feature_level = 8
 [replication]
 topics = { enabled = true, exclude = ["b", "a", "a/c"] }

@@ -275,7 +275,7 @@ events! {
     /// The node's state had diverged and was replaced with the majority's state.
     #[remedy = "Report the earlier Q-206 as a bug, with the log lines. The node is serving clients again."]
     STATE_RESYNCED = "Q-212";
-    /// This node cannot currently act as the leader and is transferring leadership.
+    /// This node is transferring leadership, because it cannot currently act as the leader or another voter is preferred.
     #[remedy = "Read the field `reason`. For a full disk, see Q-104. For a diverged state, see Q-206."]
     HANDED_OVER = "Q-213";
     /// A node was added to the cluster as a member, and starts to receive the log.

@@ -8,7 +8,9 @@
 //! `QUORATE_FIRST` is the first seed of many. Seeds that found a fault are kept in `regressions.txt`.
 
 mod clocks;
+mod early_commits;
 mod fleet;
+mod preferred_leader;
 mod queues;
 pub(crate) mod scarcity;
 mod torn;

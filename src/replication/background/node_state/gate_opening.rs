@@ -115,8 +115,12 @@ impl NodeStateWatch {
         let (roster, connected) = (peers.roster(), peers.connected_voters());
         let is_here = |id: &NodeId| *id == own || connected.contains(id);
         let here: Vec<NodeId> = roster.voters().map(|voter| voter.id).filter(is_here).collect();
-        // A member that repairs a hole has not opened its log.
-        let has_hole = |id| peers.hello(id).is_some_and(|hello| hello.log_next.is_none());
+        // A member that repairs a hole has not opened its log. Nor had one in its first run, which has no hole.
+        let has_hole = |id| {
+            peers
+                .hello(id)
+                .is_some_and(|hello| hello.log_next.is_none() && !hello.earlier.is_empty())
+        };
         let is_damaged = |id: &NodeId| match *id == own {
             true => self.gate.is_closed(),
             false => self.is_cut(*id) == Some(true) || has_hole(*id),

@@ -4,8 +4,11 @@
 //! next request grows. Heartbeats and votes are unary calls on a separate lane, so they never queue
 //! behind bulk data. Snapshots have the lane of lowest priority.
 
+pub(crate) mod announcements;
 pub(crate) mod commit_notice;
 mod pipeline;
+pub(crate) mod recognition;
+pub(crate) mod spacing;
 pub(crate) mod unanswered;
 
 use std::future::Future;
@@ -26,6 +29,7 @@ use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
+use self::announcements::Announcements;
 use self::unanswered::WaitingReads;
 use crate::cluster::{Lane, PeerFault, Peers};
 use crate::consensus::append_frame::{
@@ -53,6 +57,8 @@ pub(crate) const FRAME_PAYLOAD: u8 = 2;
 pub(crate) const FRAME_ACCEPTED: u8 = 3;
 /// The head of a [commit notice](commit_notice).
 pub(crate) const FRAME_NOTICE: u8 = 4;
+/// An [announcement](announcements): `index u64`.
+pub(crate) const FRAME_FLUSHED: u8 = 5;
 
 /// Unary calls on the control lane: the first byte of the request.
 pub(crate) const CALL_HEARTBEAT: u8 = 1;
@@ -75,6 +81,7 @@ pub(crate) struct Network {
     pub(crate) pace: Pace,
     pub(crate) campaign: Campaign,
     pub(crate) reads: WaitingReads,
+    pub(crate) announcements: Announcements,
 }
 
 /// Purpose of a client.
@@ -99,6 +106,7 @@ pub(crate) struct PeerClient {
     pace: Pace,
     campaign: Campaign,
     reads: WaitingReads,
+    announcements: Announcements,
 }
 
 impl Network {
@@ -116,6 +124,7 @@ impl Network {
             pace: self.pace.clone(),
             campaign: self.campaign.clone(),
             reads: self.reads.clone(),
+            announcements: self.announcements.clone(),
         }
     }
 }
@@ -154,9 +163,10 @@ impl RaftNetworkV2<Types> for PeerClient {
     {
         Box::pin(async move {
             if self.purpose == Purpose::Heartbeats {
-                let Some(beat) = input.next().await else {
+                let Some(mut beat) = input.next().await else {
                     return Ok(futures::stream::empty().boxed());
                 };
+                self.announcements.guard_heartbeat(self.target, &mut beat);
                 let answer = self.heartbeat(&beat).await?;
                 return Ok(futures::stream::iter([Ok(answer)]).boxed());
             }

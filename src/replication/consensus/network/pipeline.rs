@@ -6,13 +6,16 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+use tokio::time::Instant;
 
+use super::announcements::Announcer;
+use super::spacing::{Spacing, reach};
 use super::unanswered::{Form, Unanswered};
 use super::{
-    AppendAnswer, FRAME_ACCEPTED, FRAME_NOTICE, PeerClient, RETRY, garbled, queue_append,
-    unreachable,
+    AppendAnswer, FRAME_ACCEPTED, FRAME_FLUSHED, FRAME_NOTICE, PeerClient, RETRY, garbled,
+    queue_append, unreachable,
 };
-use crate::cluster::{Lane, PeerFault};
+use crate::cluster::{Lane, PeerFault, Peers};
 use crate::consensus::append_frame::{append_head_bytes, take_accepted};
 use crate::consensus::log_agreement::{LogAgreement, TailProbe};
 use crate::consensus::raft_types::{LogId, Types};
@@ -21,8 +24,8 @@ use crate::peer::{ABANDONED, FrameReceiver, FrameSender, transfer_time_max};
 use quorate_domain::id::NodeId;
 use quorate_runtime::clock::Clock;
 
-/// Unanswered append requests per follower. More would only fill the receiver with requests of one
-/// entry each; fewer leave the wire idle during a flush.
+/// Unanswered append requests per follower on a short link; [`Spacing`] adds to them on a long one. More would only fill
+/// the receiver with requests of one entry each; fewer leave the wire idle during a flush.
 const APPENDS_IN_FLIGHT: usize = 4;
 /// A follower that answers nothing for this long after its requests have had time to arrive gets them again on a new
 /// stream.
@@ -64,6 +67,10 @@ impl PeerClient {
             sender,
             receiver,
             unanswered: Unanswered::new(self.reads.clone()),
+            announcer: Announcer::new(&self.announcements, &self.peers, self.target),
+            peers: &self.peers,
+            follower: self.target,
+            sent_at: self.clock.now(),
             state: PipelineState::Open,
             clock: self.clock,
             agreement: &mut self.agreement,
@@ -86,6 +93,11 @@ struct Pipeline<'s> {
     sender: FrameSender,
     receiver: FrameReceiver,
     unanswered: Unanswered,
+    announcer: Announcer,
+    peers: &'s Peers,
+    follower: u64,
+    /// When the last request that needs an answer was sent.
+    sent_at: Instant,
     state: PipelineState,
     clock: Clock,
     agreement: &'s mut LogAgreement,
@@ -119,9 +131,16 @@ impl Pipeline<'_> {
         tokio::pin!(stalled);
         let fault = loop {
             let open = self.state == PipelineState::Open;
+            if open
+                && let Some(index) = self.announcer.take_due()
+                && self.sender.queue(FRAME_FLUSHED, &index.to_le_bytes()).is_err()
+            {
+                break unreachable(PeerFault::Closed);
+            }
             let in_flight = self.unanswered.count();
             let busy = self.sender.queued_bytes() > 0;
-            let room = open && !busy && self.held.is_none() && in_flight < APPENDS_IN_FLIGHT;
+            let room_at = (open && !busy && self.held.is_none()).then(|| self.room_at()).flatten();
+            let room = room_at.is_some_and(|at| at <= self.clock.now());
             tokio::select! {
                 biased;
                 frame = self.receiver.next() => match frame {
@@ -160,7 +179,8 @@ impl Pipeline<'_> {
                     Some(request) if self.agreement.is_stuck(&request) => {
                         break unreachable(PeerFault::Closed);
                     }
-                    Some(request) => {
+                    Some(mut request) => {
+                        self.announcer.guard(&mut request);
                         if in_flight == 0 {
                             // Only the wait for an answer counts, not the wait for work.
                             due = self.clock.now() + PROGRESS_TIMEOUT;
@@ -179,6 +199,8 @@ impl Pipeline<'_> {
                         }
                     }
                 },
+                () = self.announcer.flush_completed(), if open => {}
+                () = reach(room_at), if !room => {}
                 () = &mut stalled, if in_flight > 0 => {
                     let deadline = due + transfer_time_max(self.unanswered.bytes());
                     if self.clock.now() >= deadline {
@@ -196,6 +218,16 @@ impl Pipeline<'_> {
         }
         self.state = PipelineState::Ended;
         Some((Err(fault), self))
+    }
+
+    /// From when on the next request may be sent; `None` if that needs an answer first.
+    fn room_at(&self) -> Option<Instant> {
+        let Some(further) = self.unanswered.count().checked_sub(APPENDS_IN_FLIGHT) else {
+            return Some(self.sent_at);
+        };
+        let spacing = Spacing::of(self.peers.round_trip(self.follower));
+        let at = spacing.next_after(self.sent_at, further)?;
+        (self.unanswered.bytes() < spacing.bytes()).then_some(at)
     }
 
     /// Takes the answer to a question before `request`; gives the answer for the library, if that is known now.
@@ -258,6 +290,8 @@ impl Pipeline<'_> {
             return self.sender.queue(FRAME_NOTICE, &append_head_bytes(request));
         }
         self.is_used = true;
+        self.sent_at = self.clock.now();
+        self.announcer.sent(request);
         queue_append(&mut self.sender, request)
     }
 }

@@ -9,8 +9,8 @@ use super::{FRAME_FIRST, LAG_MAX};
 use crate::cluster::{Lane, PeerFault, Peers};
 use crate::consensus::state_store::Raft;
 use crate::log_state::AppliedLog;
+use crate::members::append_requests::next_append;
 use crate::members::committed::is_contradicted;
-use crate::members::lanes::next_append;
 use quorate_domain::id::NodeId;
 use quorate_domain::node::members::MemberRole;
 use quorate_domain::node::name::NodeName;
@@ -101,12 +101,12 @@ impl FeedClient {
         sender.send(FRAME_FIRST, &first.to_le_bytes()).await.map_err(|_| PeerFault::Closed)?;
         let patience = LAG_MAX + self.peers.round_trip(source) * 4;
         let answer = tokio::time::timeout(patience, next_append(&mut receiver)).await;
-        let (request, _) = answer.map_err(|_| PeerFault::Deadline)?.ok_or(Unfed::Refused)?;
+        let request = answer.map_err(|_| PeerFault::Deadline)?.ok_or(Unfed::Refused)?;
         self.peers.mesh().change_hello(|hello| hello.is_fed = true);
         tracing::info!(event = event::FEED_BEGUN, upstream = %self.upstream, first, "the log comes from the upstream");
 
         let later = futures::stream::unfold(receiver, move |mut receiver| async move {
-            let (request, _) =
+            let request =
                 tokio::time::timeout(patience, next_append(&mut receiver)).await.ok()??;
             Some((request, receiver))
         });

@@ -235,6 +235,10 @@ settings! { written;
         /// The name of the member from which a replica receives the log.
         #[see = "docs/operate/edge.md"]
         upstream: Option<NodeName> = None, shown "the leader";
+        /// Whether this voter should be the leader, for example because it is close to the writers. A leader without this
+        /// setting hands over to a voter that has it and has been healthy for a minute.
+        #[see = "docs/operate/tuning.md#keep-the-leader-near-the-writers"]
+        prefer_leader: bool = false;
         /// How many voters must be connected for the cluster to serve clients. A higher value does not make writes more
         /// durable: a write is always acknowledged when a majority has it on disk.
         quorum: Option<u32> = None, shown "a majority",
