@@ -58,6 +58,7 @@ class Row:
     # NATS's client has a plain subscription instead of a watcher.
     plain: bool = False
     # The writes a second of a paced writer, its subscribers, and further subscribers that drop what they read.
+    # Without subscribers, the row times the acknowledgements.
     rate: int = 0
     subscribers: int = 0
     sinks: int = 0

@@ -15,6 +15,8 @@ from testkit.waiting import PATIENCE_S, within
 # Returns the number of its operations.
 Action = Callable[[], int]
 NUMBERS = itertools.count(time.time_ns() // 1000 % 10**9)
+# The largest window of one `quorate bench publish`.
+SESSION_WINDOW = 1024
 
 
 def prepare(system: System, row: Row) -> Action:
@@ -38,7 +40,7 @@ def prepare(system: System, row: Row) -> Action:
         case "export":
             return lambda: lines_of(spawn(system, "topics", "list", selector, "--values", "--json"))
         case _:
-            return {"receive": receive, "work": work}[row.kind](system, row)
+            return {"receive": receive, "work": work, "publish": publish}[row.kind](system, row)
 
 
 def repeat(system: QuorateSystem, row: Row, words_of: Callable[[int], list[str]]) -> Action:
@@ -84,6 +86,41 @@ def work(system: QuorateSystem, row: Row) -> Action:
         worker.terminate()
         worker.wait()
         return before - system.waiting_jobs(row.branch)
+
+    return action
+
+
+def publish(system: QuorateSystem, row: Row) -> Action:
+    """The nodes count the acknowledgements, because the publishers do not start at the same time.
+
+    The client's CPU time includes the warm-up.
+    """
+
+    cluster = system.cluster
+
+    def acknowledged() -> int:
+        # A publisher moves to another node if the leader answers too slowly.
+        return int(sum(cluster.metric("commands_answered_total", name, 'result="done"') for name in cluster.names))
+
+    options = ["--window", str(SESSION_WINDOW), "--value-bytes", str(row.size), "--topics", "100", "--seconds", "600"]
+    profile = cluster.write_profile("leader.toml", names=system.order[:1])
+    command = ["bench", "publish", "--profile", str(profile), *options]
+    publishers = [spawn(system, *command) for _ in range(row.window // SESSION_WINDOW)]
+    if not within(PATIENCE_S, lambda: system.other_output().count(f"window {SESSION_WINDOW}:") == len(publishers)):
+        raise RuntimeError(f"the publishers have not started: {system.other_output()[-1000:]}")
+    time.sleep(row.warm)
+
+    def action() -> int:
+        before = acknowledged()
+        time.sleep(row.seconds)
+        count = acknowledged() - before
+        if any(publisher.poll() is not None for publisher in publishers):
+            raise RuntimeError(f"a publisher has ended: {system.other_output()[-1000:]}")
+        for publisher in publishers:
+            publisher.kill()
+        for publisher in publishers:
+            publisher.wait()
+        return count
 
     return action
 

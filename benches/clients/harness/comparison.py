@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from row import Row
+from systems.etcd_system import EtcdSystem
 from systems.nats_system import NatsSystem
 from systems.quorate_system import QuorateSystem
 
@@ -25,6 +26,8 @@ from harness.table import Cell, Table
 
 # NATS has no blocking Python client and no HTTP interface, so these are compared with the nearest library.
 NEAREST = {"blocking": "python", "http": "js"}
+# The kinds of rows that the driver of etcd has.
+ETCD_KINDS = ("write", "paced")
 FAILURES = (AssertionError, OSError, RuntimeError, ValueError, subprocess.SubprocessError)
 
 
@@ -63,6 +66,8 @@ class Comparison:
         self.rival: Contender | None = None
         if options.nats:
             self.rival = contender("NATS", partial(NatsSystem, options.nats, PYTHON), self.ours.libraries)
+        if options.etcd:
+            self.rival = contender("etcd", partial(EtcdSystem, options.etcd), self.ours.libraries)
         if options.baseline:
             program, tree = options.baseline
             self.rival = contender("baseline", partial(QuorateSystem, program), Libraries(tree))
@@ -83,6 +88,8 @@ class Comparison:
 
     def counterpart(self, interface: str, row: Row) -> tuple[str, Row | None]:
         """The rival's interface and row."""
+        if self.options.etcd:
+            return interface, row if interface == "js" and row.kind in ETCD_KINDS else None
         if not self.options.nats:
             return interface, row if self.rival else None
         if row.nats_kind == "" or (interface == "cli" and row.kind != "load"):

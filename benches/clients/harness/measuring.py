@@ -113,9 +113,14 @@ class Meter:
             return time.monotonic(), usage.ru_utime + usage.ru_stime, sum(map(cpu_seconds, system.pids))
 
         action = commands.prepare(system, row)
+        relay_before = cpu_seconds(system.relay_pid) if system.relay_pid else 0
         with self.accompanied(system, row, ""):
             before, ops, after = spent(), action(), spent()
-        return Result(ops, after[0] - before[0], after[1] - before[1], after[2] - before[2])
+        result = Result(ops, after[0] - before[0], after[1] - before[1], after[2] - before[2])
+        if system.relay_pid:
+            # The relay has one thread, so it limits the rate when it needs a whole core.
+            result.note = f"relay {(cpu_seconds(system.relay_pid) - relay_before) / result.seconds:.2f} cores"
+        return result
 
     @contextmanager
     def accompanied(self, system: System, row: Row, client: str) -> Iterator[None]:

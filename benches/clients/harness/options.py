@@ -29,6 +29,7 @@ def parse() -> tuple[argparse.Namespace, list[Row]]:
     add("--list", action="store_true", help="print the selected rows, and measure nothing")
     rival = parser.add_mutually_exclusive_group().add_argument
     rival("--nats", type=program, metavar="PROGRAM", help="compare with this nats-server")
+    rival("--etcd", type=program, metavar="PROGRAM", help="compare the writes and deliveries of JavaScript with etcd")
     rival("--baseline", nargs=2, metavar=("PROGRAM", "TREE"), help="compare with another quorate and its source tree")
     add("--tree", type=tree, default=ROOT, help="the source tree with the program's libraries (default: this one)")
     add("--rounds", type=int, default=3, help="the measurements of each side (default: 3)")

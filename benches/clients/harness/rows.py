@@ -41,7 +41,10 @@ ALONE: dict[str, Any] = {"nats_kind": ""}
 ADDED: dict[str, Any] = {"since": (0, 2, 0)}
 TREE: dict[str, Any] = {"rate": 10_000, "node": 1, "reader": 2, "seconds": 3}
 FAR: dict[str, Any] = {"round_trip_ms": 70, "warm": 0.3, "seconds": 1.5}
-LIVE: dict[str, Any] = {**FAR, "rate": 100, "subscribers": 1}
+STEADY: dict[str, Any] = {**FAR, "rate": 100, "seconds": 5}
+LIVE: dict[str, Any] = {**STEADY, "subscribers": 1}
+# The warm-up lets the congestion windows between the nodes grow.
+FLOOD: dict[str, Any] = {**FAR, **ALONE, "size": 1024, "warm": 3, "seconds": 5, "fresh": True}
 
 # A JVM runs these before its first row.
 COMPILING = [row("", [], kind, "spare", window=64, warm=3, seconds=0.1) for kind in ("write", "request")]
@@ -109,12 +112,15 @@ ROWS = [
     row("70 ms: write, leader", ["js"], "write", **FAR),
     row("70 ms: write, follower", ["js"], "write", node=1, **FAR),
     row("70 ms: write, 256 in flight, follower", ["js"], "write", node=1, window=256, **FAR),
+    row("70 ms: 100/s, acknowledged at a follower", ["js"], "paced", "watched", node=1, **STEADY),
     row("70 ms: 100/s, leader to leader", ["js"], "paced", "watched", **LIVE),
     row("70 ms: 100/s, leader to follower", ["js"], "paced", "watched", reader=1, **LIVE),
     row("70 ms: 100/s, follower to follower", ["js"], "paced", "watched", node=1, reader=2, **LIVE),
     row("70 ms: connect and close, follower", ["js"], "connect", node=1, **FAR),
     row("70 ms: subscribe and close, follower", ["js", "python"], "subscribe", "watched", node=1, count=1, **FAR),
     row("70 ms: worker, 1 job, follower", ["js", "http"], "work", "fewjobs", node=1, **FAR | {"seconds": 3}),
+    row("70 ms: write 1 KiB, 4,096 in flight", ["cli"], "publish", "", window=4096, **FLOOD),
+    row("70 ms: write 1 KiB, 8,192 in flight", ["cli"], "publish", "", window=8192, **FLOOD),
 ]
 # fmt: on
 

@@ -93,6 +93,7 @@ export async function subscriptions(row, open) {
 
 /**
  * Writes at a fixed rate. Both latencies count from the planned time of a write, which its value carries.
+ * The result has the deliveries, or the acknowledgements if the row has no subscribers.
  * @param {Row} row
  * @param {(key: number, value: object) => Promise<unknown>} write
  * @param {(receive: (value: any) => unknown) => Promise<Closer>} listen
@@ -118,6 +119,7 @@ export async function paced(row, write, listen) {
   for (const end = now() + 5; delivered.length < expected && now() < end;) await sleep(0.005);
   const { p50 = NaN, p99 = NaN } = percentiles(acknowledged);
   const note = `ack ${p50.toFixed(1)}/${p99.toFixed(1)} ms${delivered.length < expected ? `, ${expected - delivered.length} not delivered` : ''}`;
-  await report(delivered.length, now() - from, { ...percentiles(delivered), note });
+  const times = row.subscribers ? delivered : acknowledged;
+  await report(times.length, now() - from, { ...percentiles(times), note: row.subscribers ? note : undefined });
   await Promise.all(closers.map((close) => close()));
 }

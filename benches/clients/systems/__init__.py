@@ -1,1 +1,1 @@
-"""The clusters of Quorate and NATS, and their data."""
+"""The clusters of Quorate, NATS and etcd, and their data."""

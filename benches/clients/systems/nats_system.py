@@ -1,7 +1,6 @@
 """Three nodes of NATS. Streams have three replicas and flush every message, and n1 leads them."""
 
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -14,7 +13,7 @@ from testkit.ports import HOST, free_ports
 from testkit.waiting import PATIENCE_S, within
 
 from systems import nats_link
-from systems.system import NODES, PASSWORD, System
+from systems.system import NODES, PASSWORD, TCP_RELAY, System
 from systems.values import text_of
 
 ROUTE_OFFSET, RELAY_OFFSET = 1, 4
@@ -38,8 +37,7 @@ class NatsSystem(System):
         self.seed, public = subprocess.check_output([python, "-c", NEW_KEY], text=True).split()
         route = RELAY_OFFSET if is_relayed else ROUTE_OFFSET
         if is_relayed:
-            pairs = [f"{port + RELAY_OFFSET}:{port + ROUTE_OFFSET}" for port in self.ports]
-            self.spawn(sys.executable, Path(__file__).with_name("tcp_relay.py"), "network", *pairs)
+            self.start_relay(TCP_RELAY, [(port + RELAY_OFFSET, port + ROUTE_OFFSET) for port in self.ports])
         self.pids = []
         for number, port in enumerate(self.ports, 1):
             routes = ", ".join(f"nats://{HOST}:{other + route}" for other in self.ports if other != port)

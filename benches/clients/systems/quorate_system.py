@@ -3,7 +3,6 @@
 import base64
 import os
 import secrets
-import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -36,8 +35,7 @@ class QuorateSystem(System):
             seeds = ",".join(f"{HOST}:{port}" for port in relays.values())
             for name, port in relays.items():
                 cluster.configure(name, peer_advertise=f"{HOST}:{port}", cluster_seeds=seeds)
-            pairs = [f"{port}:{cluster.port('peer', name)}" for name, port in relays.items()]
-            self.spawn(sys.executable, RELAY, "network", *pairs)
+            self.start_relay(RELAY, [(port, cluster.port("peer", name)) for name, port in relays.items()])
         cluster.start()
         cluster.ready()
         self.pids = [process.pid for process in cluster.running.values()]

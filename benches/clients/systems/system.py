@@ -1,6 +1,7 @@
 """What the benchmark needs from a cluster of three nodes."""
 
 import subprocess
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -11,6 +12,7 @@ from row import Row
 
 NODES = 3
 PASSWORD = "pw-of-admin"
+TCP_RELAY = Path(__file__).with_name("tcp_relay.py")
 
 
 class System(ABC):
@@ -18,6 +20,7 @@ class System(ABC):
 
     name: str
     pids: list[int]
+    relay_pid: int | None = None
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self.folder, self.stack = folder, stack
@@ -38,6 +41,15 @@ class System(ABC):
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
         return process
+
+    def other_output(self) -> str:
+        """What the processes of `spawn` have logged."""
+        return (self.folder / "others.log").read_text(errors="replace")
+
+    def start_relay(self, script: Path, ports: Sequence[tuple[int, int]]) -> None:
+        """Each pair has a port at which the relay listens, and the port of its target."""
+        pairs = [f"{listen}:{target}" for listen, target in ports]
+        self.relay_pid = self.spawn(sys.executable, script, "network", *pairs).pid
 
     @abstractmethod
     def urls(self) -> list[str]:
