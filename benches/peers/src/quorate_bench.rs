@@ -196,6 +196,9 @@ pub(crate) fn figures_of(output: &str) -> anyhow::Result<(Figures, Map<String, V
         let found = line.pointer(pointer).and_then(Value::as_f64);
         found.with_context(|| format!("there is no {pointer} in {line}"))
     };
+    if line.pointer("/figures/stayed_on_followers") == Some(&Value::Bool(false)) {
+        eprintln!("warning: not all clients of Quorate stayed on followers");
+    }
     let figures = Figures {
         rate_per_s: number("/rate_per_s")?,
         p50_ms: number("/latency_ms/p50")?,

@@ -164,6 +164,10 @@ impl Hosts {
             };
             config.addresses = self.places.iter().map(address).collect();
         }
+        if self.avoided.is_some() {
+            // Otherwise a short stall would move the client to another node, which may be the leader.
+            config.patience.unanswered = config.patience.dead;
+        }
         Ok(config)
     }
 
@@ -171,17 +175,15 @@ impl Hosts {
         Ok(WebPool::new(testbed)?.at(self.places.iter().map(|place| place.web).collect()))
     }
 
-    /// Fails if a client that should use a follower has ended up on the leader.
-    async fn check(
+    /// Whether the leader is the same, and no client has moved to it. `None` if the clients may use the leader.
+    async fn has_held(
         &self,
         testbed: &Testbed,
         mut clients: impl Iterator<Item = &Client>,
-    ) -> anyhow::Result<()> {
-        let Some(leader) = self.avoided else { return Ok(()) };
-        ensure!(testbed.leader().await? == leader, "the leader has changed during the run");
+    ) -> anyhow::Result<Option<bool>> {
+        let Some(leader) = self.avoided else { return Ok(None) };
         let stayed = |client: &Client| self.places.iter().any(|it| *it.name == *client.node());
-        ensure!(clients.all(stayed), "a client has moved to the leader during the run");
-        Ok(())
+        Ok(Some(testbed.leader().await? == leader && clients.all(stayed)))
     }
 }
 
@@ -276,7 +278,12 @@ async fn measure(
         .await?;
     let (delivered, seconds, [before, after], published, missing) = measured;
     ensure!(!sessions.has_lost_one(), "the session of a subscriber has ended or was reset");
-    hosts.check(testbed, sessions.clients.iter().chain([client])).await?;
+    let has_held = hosts.has_held(testbed, sessions.clients.iter().chain([client])).await?;
+    if has_held == Some(false) {
+        output::note(
+            "warning: not all clients stayed on followers, because the leader or a client moved",
+        );
+    }
     let woken = testbed.run(sleepers.wake(&source)).await?;
     sessions.close().await;
     let settings = testbed.settings(json!({
@@ -300,6 +307,7 @@ async fn measure(
         "seconds": seconds,
         "missing": missing,
         "newest_after_sleep_ms": woken.map(ms),
+        "stayed_on_followers": has_held,
         "max_ms_by_second": by_second,
         "send_delay_max_ms": arguments.rate.map(|_| ms(source.delay_max)),
         "discarding_lag_max_ms": (measuring < subscribers).then(|| ms(sinks.take_lag())),
