@@ -40,6 +40,7 @@ pub const HELLO_BYTES_MAX: usize = EXTRA_BYTES_MAX + 32 * 1024;
 /// A node's description of itself. Only [`Hello::decode`] checks its limits.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts, each with its field number")]
 pub struct Hello {
     /// The oldest version that it supports.
     #[n(0)]
