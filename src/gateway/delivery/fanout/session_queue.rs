@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::delivery::fanout::batch::Batch;
+use crate::delivery::held_state::HeldState;
 use crate::delivery::interest::Interest;
 use crate::delivery::interest_transition::InterestTransition;
 use crate::delivery::write_buffer::WriteBuffer;
@@ -119,6 +120,8 @@ pub struct ReadOrder {
     pub interest: Arc<Interest>,
     /// The interest after `until`, if a change of it is ahead.
     pub next: Option<Arc<Interest>>,
+    /// The state at that change.
+    pub next_state: Option<HeldState>,
     /// Values after this may be left out if a newer one of their topic follows.
     pub conflate_after: Position,
     /// What the session wants for itself.
@@ -328,6 +331,10 @@ impl SessionQueue {
                     until,
                     interest: Arc::clone(&self.interest),
                     next: self.switches.front().map(|switch| Arc::clone(&switch.interest)),
+                    next_state: self
+                        .switches
+                        .front()
+                        .map(|switch| switch.transition.state().clone()),
                     conflate_after,
                     conflation,
                     later,

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::path_range::PathRange;
@@ -117,13 +118,18 @@ impl HeldState {
 
     /// Whether a walk over the state can find a topic.
     pub(crate) fn contains(&self, topic: &TopicInfo) -> bool {
+        self.version_of(topic).is_some()
+    }
+
+    /// The version of a topic that a walk over the state can find.
+    pub(crate) fn version_of(&self, topic: &TopicInfo) -> Option<Index> {
         match &*self.0.content() {
-            Content::Whole(whole) => whole.view.topic(topic.id).is_some(),
+            Content::Whole(whole) => whole.view.topic(topic.id).map(Topic::version),
             Content::Part(part) => {
                 let place = part.partition_point(|it| it.info().path < topic.path);
-                part.get(place).is_some_and(|it| it.info().id == topic.id)
+                part.get(place).filter(|it| it.info().id == topic.id).map(Topic::version)
             }
-            Content::Released => false,
+            Content::Released => None,
         }
     }
 

@@ -103,8 +103,11 @@ pub(super) fn conflate(
         }
         Conflation::Unsubscribe | Conflation::Conflate | Conflation::Always => {
             let index = event.position.index;
+            // A new subscription counts as current at its change of interest, so a newer value after that is too late.
+            let at_change = order.next_state.as_ref().and_then(|state| state.version_of(topic));
             let is_replaced = is_stored(&event.effect)
                 && view.topic(topic.id).is_some_and(|now| now.version() > index)
+                && at_change.is_none_or(|version| version > index)
                 && !may_be_transaction(index, block, |topic| view.topics().is_written(topic));
             if is_replaced { Conflated::Skipped } else { Conflated::Sent }
         }
