@@ -3,9 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate::domain::command::Command;
+use quorate::domain::command::{
+    AnyUpdate, Command, SetByPath, SetOrAdd, SetTopic, TopicAction, UpdateWith,
+};
 use quorate::domain::effect::Effect;
 use quorate::domain::id::SessionId;
+use quorate::domain::topic::path::TopicPath;
+use quorate::domain::topic::value::TypedValue;
 
 use crate::history::{Action, History, Operation, Outcome, number_of};
 use crate::oracles::Violation;
@@ -63,7 +67,10 @@ fn effects(replay: &Replay) -> Result<(), Violation> {
         }
         let request = command.origin.request;
         let first = replay.request(session, request).next().unwrap_or(command);
-        if first.bytes != command.bytes && !is_refused_once(first, command) {
+        if first.bytes != command.bytes
+            && !is_refused_once(first, command)
+            && !is_raised(first, command)
+        {
             let text = format!(
                 "request {request} of session {session} is {:?} at {} and {:?} at {}",
                 first.command, first.index, command.command, command.index
@@ -104,6 +111,29 @@ fn effects(replay: &Replay) -> Result<(), Violation> {
 fn is_refused_once(one: &Replayed, other: &Replayed) -> bool {
     let is_refusal = |found: &Replayed| matches!(found.command, Some(Command::Refused(_)));
     is_refusal(one) != is_refusal(other)
+}
+
+/// The feature level has risen between two proposals of a write, so only one of them has the command of level 9.
+fn is_raised(one: &Replayed, other: &Replayed) -> bool {
+    let (Some(one), Some(other)) = (&one.command, &other.command) else { return false };
+    let is_new = |command: &Command| match command {
+        Command::PublishMessage(message) => message.topic == TopicAction::Convert,
+        command => matches!(command, Command::SetOrAdd(_)),
+    };
+    is_new(one) != is_new(other) && written(one) == written(other)
+}
+
+fn written(command: &Command) -> Option<(&TopicPath, &TypedValue)> {
+    match command {
+        Command::SetByPath(SetByPath { path, value })
+        | Command::SetOrAdd(SetOrAdd { path, value, .. })
+        | Command::SetTopic(SetTopic { path, value, .. }) => Some((path, value)),
+        Command::UpdateWith(UpdateWith { update: AnyUpdate::ByPath(update), .. }) => {
+            Some((&update.path, &update.value))
+        }
+        Command::PublishMessage(message) => Some((&message.update.path, &message.update.value)),
+        _ => None,
+    }
 }
 
 /// How often values may and must have been published.
