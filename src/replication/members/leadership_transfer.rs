@@ -110,7 +110,8 @@ impl Core {
     }
 
     /// The connected member with the longest log, preferably one that serves: a member whose state
-    /// is wrong would transfer leadership again. The flag says whether it serves.
+    /// is wrong would transfer leadership again. Among these, a current one with `cluster.prefer_leader` comes first.
+    /// The flag says whether it serves.
     async fn successor(&self, patience: Duration) -> Option<(bool, u64)> {
         let matched: Vec<(u64, Option<u64>)> = {
             let roster = self.peers.roster();
@@ -127,10 +128,12 @@ impl Core {
             let near = logs.filter(|(id, _)| able.contains(id));
             near.map(|(id, log)| (*id, log.as_ref().map(|id| id.index()))).collect()
         };
+        let preferred = &self.preferred_successors();
         let judged = matched.into_iter().map(|(id, log)| async move {
             let report = peer_rpc::report(&self.peers, id, patience).await;
-            (report.is_ok_and(|report| report.state == NodeState::Ready), log, id)
+            let serves = report.is_ok_and(|report| report.state == NodeState::Ready);
+            (serves, serves && preferred.contains(&NodeId(id)), log, id)
         });
-        join_all(judged).await.into_iter().max().map(|(serves, _, id)| (serves, id))
+        join_all(judged).await.into_iter().max().map(|(serves, _, _, id)| (serves, id))
     }
 }

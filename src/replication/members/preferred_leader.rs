@@ -35,7 +35,8 @@ pub(crate) async fn run(core: Arc<Core>, prefers_to_lead: bool) {
             continue;
         };
         if core.rpc_server.hand_over(voter.0).await.is_some() {
-            let reason = "another voter has cluster.prefer_leader";
+            let name = core.peers.roster().name(voter).map(ToString::to_string).unwrap_or_default();
+            let reason = format!("{name} has cluster.prefer_leader");
             tracing::info!(event = event::HANDED_OVER, reason, "leadership is being transferred");
             fit_since.clear();
         }

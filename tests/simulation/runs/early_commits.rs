@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate::client::{Client, ClientConfig, Value};
+use quorate::client::{Client, ClientConfig, ErrorCode, RequestError, RequestOptions, Value};
 use quorate::domain::topic::specification::TopicType;
 use quorate::replication::Replication;
 use quorate_storage::record::DURABLE_MARK_BYTES;
@@ -121,6 +121,35 @@ fn a_linearizable_read_has_what_a_follower_applied_before_the_leader_knew_of_the
             assert!(read >= entry, "a read at entry {read} lacks entry {entry}");
         });
     }
+}
+
+#[test]
+fn a_request_at_the_leader_finds_a_session_that_a_follower_has_just_opened() {
+    run(3, 0, async |mut cluster| {
+        let (leader, follower) = (cluster.node(cluster.leader), cluster.node(cluster.follower));
+        cluster.slow_down_disk(cluster.third);
+        let address = cluster.world.listen_addresses().remove(cluster.follower);
+        let config = ClientConfig::new([address], authority()).password("admin", ADMIN_PASSWORD);
+        let entry = leader.log().next_index();
+        cluster.world.run_program(ClientId(2), async {
+            let _client = Client::connect(config).await;
+            std::future::pending().await
+        });
+        until(PATIENCE, || leader.log().next_index() > entry).await.unwrap();
+        cluster.silence_follower();
+        let opened =
+            || follower.view().sessions_hosted_by(follower.member().id).next().map(|it| it.id());
+        until(PATIENCE, || opened().is_some()).await.unwrap();
+        let (session, options) = (opened().unwrap(), RequestOptions::default());
+        let (answer, ()) =
+            tokio::join!(cluster.client.request_session(session, "p", "?", options), async {
+                sleep(ROUND_TRIP * 2).await;
+                cluster.world.network.restore();
+            });
+        let is_found =
+            matches!(answer, Err(RequestError::Refused { code: ErrorCode::NoRequestStream, .. }));
+        assert!(is_found, "{answer:?}");
+    });
 }
 
 /// The follower returns without the entry, and hears from a leader that has not committed it. When that leader dies, the

@@ -81,10 +81,7 @@ pub(super) async fn to_handler(
         let (handler, dispatched) = match chosen {
             Ok(chosen) => chosen,
             Err(NoChoice::NoHandler) if std::mem::take(&mut may_be_behind) => {
-                // Another node may have acknowledged a registration that this one has not applied. After half of the time
-                // that is left, or without a quorum, what this node knows decides.
-                let patience = deadline.saturating_duration_since(context.clock.now()) / 2;
-                let _late = tokio::time::timeout(patience, Box::pin(catch_up(context))).await;
+                catch_up_before_refusal(context, deadline).await;
                 continue;
             }
             Err(NoChoice::NoHandler) => return Handled::NoHandler,
@@ -307,6 +304,13 @@ async fn answer(context: &GatewayContext, question: &Bytes) -> Option<CallOutcom
     let deadline = context.clock.now() + patience;
     let dispatched = call_here(context, &context.replication.shared_view(), session, call);
     Some(dispatched.outcome(context, deadline).await)
+}
+
+/// Another node may have acknowledged a handler or a session that this one has not applied. After half of the time that is
+/// left, or without a quorum, what this node knows decides.
+pub(super) async fn catch_up_before_refusal(context: &GatewayContext, deadline: Instant) {
+    let patience = deadline.saturating_duration_since(context.clock.now()) / 2;
+    let _late = tokio::time::timeout(patience, Box::pin(catch_up(context))).await;
 }
 
 #[cfg(test)]

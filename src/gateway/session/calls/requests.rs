@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::choice::PathCall;
-use super::deliver::{Handled, check_sender, to_handler, to_session};
+use super::deliver::{Handled, catch_up_before_refusal, check_sender, to_handler, to_session};
 use crate::context::GatewayContext;
 use crate::session::credentials::rights_cache::RightsCache;
 use crate::session::refusal::RETRY_MS;
@@ -135,6 +135,7 @@ async fn ask_session(
         handler: None,
     });
     let needed = PathPermission::SendToSession;
+    let mut may_be_behind = true;
     let code = loop {
         let state = {
             let view = context.replication.shared_view();
@@ -143,6 +144,10 @@ async fn ask_session(
             view.session(session).map(|found| found.state())
         };
         match state {
+            None | Some(SessionState::Detached { .. }) if std::mem::take(&mut may_be_behind) => {
+                catch_up_before_refusal(context, deadline).await;
+                continue;
+            }
             None => break ErrorCode::NoSuchSession,
             Some(SessionState::Detached { .. }) => break ErrorCode::NotConnected,
             Some(SessionState::Active) => {}
