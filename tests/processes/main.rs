@@ -16,7 +16,6 @@
 )]
 
 mod disasters;
-mod fanout;
 mod faults;
 mod flights;
 mod harness;

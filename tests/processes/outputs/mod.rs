@@ -2,6 +2,7 @@
 
 mod addresses;
 mod diffusion;
+mod fanout;
 mod imports;
 mod mosquitto;
 mod origins;

@@ -156,7 +156,7 @@ fn a_request_at_the_leader_finds_a_session_that_a_follower_has_just_opened() {
 /// follower must not elect the third node.
 #[test]
 fn a_follower_that_lost_what_it_had_recognised_withholds_its_vote() {
-    const VALUE: [u8; 40_000] = [0xab; 40_000];
+    static VALUE: [u8; 40_000] = [0xab; 40_000];
     run(3, 0, async |mut cluster| {
         let Cluster { leader, follower, third, .. } = cluster;
         let narrow = |world: &World, place: usize| {

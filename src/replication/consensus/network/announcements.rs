@@ -22,7 +22,7 @@
 //! - **Linearizable reads** wait for [the newest announced entry](Announcements::newest). Backups, logins and all other
 //!   users of the read barrier depend on this. That entry may never be committed, so a read begins again when the leader
 //!   changes.
-//! - **The vote gate** of a node that has lost the end of its log opens at the first commit index that it hears. The leader
+//! - **The vote gate** of a node that has lost the end of its log opens at the first commit index that it receives. The leader
 //!   therefore names none to a follower that is below what an earlier run of that follower may have recognised. This needs
 //!   nothing from the follower, so it also holds if that returns with the last release.
 //!
